@@ -51,6 +51,8 @@ pub struct Sources {
     of_kafka: BTreeMap<String, Given>,
     /// The reasons why invalid values were ignored.
     invalid: Vec<String>,
+    /// See [`StaticSettings::stops_cleaner`].
+    stops_cleaner: bool,
     /// Warnings about settings that do take effect.
     pub(super) cautions: Vec<String>,
     /// The users of a JAAS file or of variables, by the listener's name. A listener's JAAS setting replaces them.
@@ -165,12 +167,18 @@ impl Sources {
         self.invalid.push(reason);
     }
 
+    /// As [`warn`](Self::warn), for a value that was meant for a setting with one of these `names`.
+    pub(super) fn ignore<'a>(&mut self, names: impl IntoIterator<Item = &'a str>, reason: String) {
+        self.stops_cleaner |= names.into_iter().any(|name| name.starts_with("log.cleaner."));
+        self.warn(reason);
+    }
+
     pub(super) fn put(&mut self, origin: Origin, name: &str, value: &str) -> Result<(), ConfigError> {
         // The controller cannot know each node's static value, so `restrictions.rs` judges it.
         if let Some(entry) = find_broker_setting(name).filter(|_| name != UNCLEAN) {
             let given = match check(entry, origin, value) {
                 Err(error) if tolerates_invalid(name) => {
-                    self.invalid.push(error.to_string());
+                    self.ignore([name], error.to_string());
                     return Ok(());
                 }
                 checked => checked?,
@@ -308,7 +316,7 @@ impl Sources {
             .iter()
             .filter(|state| settings.get(state.setting()) == "true");
         self.invalid.extend(states.map(|state| state.explanation()));
-        let mut settings = settings.with_invalid(self.invalid);
+        let mut settings = settings.with_invalid(self.invalid, self.stops_cleaner);
         check_other_nodes(&settings, &of_kafka)?;
         let zookeeper = of_kafka.get("zookeeper.connect").map(|given| given.value.clone());
         settings.local_zookeeper = zookeeper.filter(|value| !value.is_empty() && settings.get("peers").is_empty());

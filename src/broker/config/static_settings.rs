@@ -28,6 +28,7 @@ pub struct StaticSettings {
     host_defaults: BTreeMap<&'static str, String>,
     ignored: Vec<String>,
     invalid: Vec<String>,
+    stops_cleaner: bool,
     /// Warnings about settings that do take effect.
     pub(crate) cautions: Vec<String>,
     /// The listeners for clients by name, each with the settings in which it differs.
@@ -86,8 +87,12 @@ impl StaticSettings {
         self
     }
 
-    pub(super) fn with_invalid(self, invalid: Vec<String>) -> Self {
-        Self { invalid, ..self }
+    pub(super) fn with_invalid(self, invalid: Vec<String>, stops_cleaner: bool) -> Self {
+        Self {
+            invalid,
+            stops_cleaner,
+            ..self
+        }
     }
 
     /// Checks and keeps the settings of the listeners that offer GSSAPI. The error has the name of
@@ -205,7 +210,7 @@ impl StaticSettings {
     /// to stay.
     #[must_use]
     pub(crate) fn stops_cleaner(&self) -> bool {
-        self.invalid().iter().any(|reason| reason.contains("log.cleaner."))
+        self.stops_cleaner
     }
 
     /// The settings that were given, with their values, or `[hidden]` for passwords and keys.

@@ -307,11 +307,12 @@ fn follow_one(
             return Err(unknown(origin, name));
         }
         _ => {
-            let similar = suggestions::for_broker(name).map(|similar| format!(" (did you mean {similar}?)"));
-            sources.warn(format!(
-                "{origin}: a broker has no setting {name}{}",
-                similar.unwrap_or_default()
-            ));
+            let similar = suggestions::for_broker(name);
+            let hint = similar.map_or_else(String::new, |similar| format!(" (did you mean {similar}?)"));
+            sources.ignore(
+                [name].into_iter().chain(similar),
+                format!("{origin}: a broker has no setting {name}{hint}"),
+            );
         }
     }
     image.unused.push(origin.to_string());
