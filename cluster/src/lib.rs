@@ -5,8 +5,8 @@
 //! `(records, response)`, [`group`] and [`transaction`] are the coordinators, [`access`] says who
 //! clients are and what they may do, [`cores`] says which core of a node has what, [`lease`] how
 //! long a node may trust its metadata, [`distance`] when it needs longer leases, [`health`] when a
-//! broker is fenced and what is wrong with a partition, [`clocks`] whether a node's clock is right.
-//! The drivers are the node's.
+//! broker is fenced and what is wrong with a partition, [`clocks`] whether a node's clock is right,
+//! [`lag`] how far a group is behind. The drivers are the node's.
 //!
 //! A module's head lists the invariants that it keeps. A panic ends the broker, so an assertion
 //! checks only our own logic: no client, peer or stored record can make it fail.
@@ -18,6 +18,7 @@ pub mod cores;
 pub mod distance;
 pub mod group;
 pub mod health;
+pub mod lag;
 pub mod lease;
 pub mod metadata;
 pub mod peer;

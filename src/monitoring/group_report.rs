@@ -15,10 +15,10 @@ use millrace_broker::{kafka::service::Service, replication::positions};
 use millrace_cluster::{
     group::{
         classic::Group,
-        lag,
         modern::{GroupType, TaskCounts},
         positions::Log,
     },
+    lag,
     metadata::{Image, TopicImage},
     share::state::{StateError, Summary},
 };
@@ -182,7 +182,7 @@ impl ShareStates {
             Some(Position {
                 topic,
                 partition,
-                offset: lag::position(committed, image.topic(topic).map(Arc::as_ref))?,
+                offset: committed.position(image.topic(topic).map(Arc::as_ref))?,
                 finished: 0,
             })
         });

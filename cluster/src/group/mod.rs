@@ -6,14 +6,13 @@
 //! [`assignors`], [`pattern`], `streams` and [`settings`]. [`offsets`] are the committed offsets,
 //! and [`pending`] those of open transactions. [`records`] is the format of offsets and classic
 //! groups in `__consumer_offsets`. [`positions`] tells partitions where their groups stand, and
-//! [`lag`] how far behind that is.
+//! [`lag`](crate::lag) how far behind that is.
 
 pub mod assignors;
 pub mod classic;
 pub mod coordinator;
 mod error;
 mod fields;
-pub mod lag;
 pub mod member;
 pub mod modern;
 pub mod offsets;

@@ -41,6 +41,14 @@ pub(super) const COMMITTED_BYTES: usize = 2 * size_of::<(i32, Committed)>();
 const TOPIC_BYTES: usize = 2 * size_of::<(String, BTreeMap<i32, Committed>)>() + 200;
 
 impl Committed {
+    /// Where it puts its group in `topic`, which is `None` if no topic of that name is known. Clients commit -1 for no
+    /// offset, and the offsets of a deleted topic stay for a moment, although a new one may have its name.
+    #[must_use]
+    pub fn position(&self, topic: Option<&TopicImage>) -> Option<Offset> {
+        let is_of_another = self.topic_id.zip(topic).is_some_and(|(id, topic)| id != topic.id);
+        (self.offset >= Offset(0) && !is_of_another).then_some(self.offset)
+    }
+
     /// The offset 0, which no client has committed.
     #[must_use]
     pub fn at_start(topic_id: Uuid, commit_ms: i64) -> Self {
@@ -183,5 +191,33 @@ impl Offsets {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_topic.is_empty() && self.marks.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::MetadataRecord;
+
+    #[test]
+    fn a_negative_offset_or_one_of_an_earlier_topic_is_no_position() {
+        let image = Image::default().apply(&[MetadataRecord::Topic {
+            id: [1; 16],
+            name: "orders".into(),
+        }]);
+        let topic = image.topic("orders").expect("it was created");
+        for (offset, topic_id, expected) in [
+            (0, Some(topic.id), Some(Offset(0))),
+            (7, None, Some(Offset(7))),
+            (-1, Some(topic.id), None),
+            (7, Some(Uuid::max()), None),
+        ] {
+            let committed = Committed {
+                offset: Offset(offset),
+                topic_id,
+                ..Committed::at_start(topic.id, 0)
+            };
+            assert_eq!(committed.position(Some(topic)), expected, "{committed:?}");
+        }
     }
 }

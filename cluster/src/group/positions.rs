@@ -7,8 +7,9 @@ use millrace_engine::{Offset, PartitionKey};
 use rkyv::{Archive, Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{classic::Group, lag};
+use super::classic::Group;
 use crate::{
+    lag,
     metadata::Image,
     replica::message::Key,
     share::state::{ShareKey, Summary},
@@ -96,7 +97,7 @@ impl Tally {
                 continue;
             };
             for (partition, committed) in offsets {
-                if let Some(position) = lag::position(committed, Some(topic))
+                if let Some(position) = committed.position(Some(topic))
                     && let Some(&index) = indexes.get(&partition.cast_unsigned())
                 {
                     self.answer.lowest[index] = self.answer.lowest[index].min(position);
@@ -119,7 +120,7 @@ impl Tally {
         {
             for (partition, index) in self.indexes.get(&topic.id).into_iter().flatten() {
                 let committed = group.offsets.get(&topic.name, partition.cast_signed());
-                if committed.and_then(|at| lag::position(at, Some(topic))).is_none() {
+                if committed.and_then(|at| at.position(Some(topic))).is_none() {
                     let log = &self.question.logs[*index];
                     records = records.saturating_add(lag::records(log.start.0, 0, log.end.0));
                 }

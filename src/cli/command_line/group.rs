@@ -23,7 +23,7 @@ use millrace_client::{
     assignors,
     requests::{ClientError, error::explain, terminal::escaped},
 };
-use millrace_cluster::group::lag;
+use millrace_cluster::lag;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{DeleteGroupsRequest, DescribeGroupsRequest, describe_groups::DescribedGroup},

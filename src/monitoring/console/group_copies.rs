@@ -10,7 +10,6 @@ use millrace_broker::{coordinator::groups::partition_of, kafka::service::Service
 use millrace_cluster::{
     group::{
         classic::{Group, GroupState},
-        lag,
         modern::{Assignment, GroupType, StreamsGroup, decode_assignment},
     },
     metadata::Image,
@@ -217,7 +216,7 @@ fn copy_some<'a>(
             let mut of_topic = Vec::with_capacity(offsets.len());
             let known = image.topic(topic).map(|known| &**known);
             of_topic.extend(offsets.iter().filter_map(|(index, committed)| {
-                let offset = lag::position(committed, known)?;
+                let offset = committed.position(known)?;
                 Some(Position(index.cast_unsigned(), Some(offset.0), 0))
             }));
             positions.push((topic.to_owned(), of_topic));

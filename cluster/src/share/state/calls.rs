@@ -4,7 +4,7 @@
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::{StateBatch, StateError};
-use crate::{group::lag, replica::message::Key};
+use crate::{lag, replica::message::Key};
 
 /// Operations on one group's states in one partition of `__share_group_state`. No two operations
 /// name the same consumed partition.

@@ -10,7 +10,8 @@ use std::{
 
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
-    group::{lag, modern::GroupType},
+    group::modern::GroupType,
+    lag,
     metadata::TopicImage,
 };
 use serde::Serialize;
