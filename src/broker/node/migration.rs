@@ -66,11 +66,14 @@ pub(super) fn next_change(image: &Image, me: NodeId, defaults: &Rc<TopicSettings
 
 /// Takes a client's topic out of the way of a coordinator, which would replace its records by a snapshot.
 ///
-/// Logs belong to the topic's id, so they stay if no image lacks it: these records are one change. The id also makes
-/// the new name unique. ACLs for prefixes of the old name cover it, and those for the whole name are copied.
+/// Logs belong to the topic's id, so they stay if no image lacks it: these records are one change. ACLs for prefixes of
+/// the old name cover the new one, and those for the whole name are copied.
 fn rename(image: &Image, topic: &TopicImage) -> Vec<MetadataRecord> {
     let id = topic.id.into_bytes();
-    let name = format!("{}-{}", topic.name, topic.id.simple());
+    let mut name = format!("{}-{}", topic.name, topic.id.simple());
+    while image.topic_folded(&name).is_some() {
+        name.push('x');
+    }
     let mut records = vec![
         MetadataRecord::RemoveTopic { id },
         MetadataRecord::Topic { id, name: name.clone() },
@@ -104,6 +107,11 @@ fn rename(image: &Image, topic: &TopicImage) -> Vec<MetadataRecord> {
             ..acl.clone()
         })
     }));
+    assert!(
+        image.apply(&records).topic_by_id(&topic.id).is_some(),
+        "the rename deletes {}",
+        topic.name
+    );
     records
 }
 
@@ -142,7 +150,7 @@ pub(super) fn log(records: &[MetadataRecord]) {
     {
         tracing::warn!(
             "a client has created a topic under a name that a coordinator needs. It is now called {name}, and keeps \
-             its records until you delete it"
+             its records until you delete it. Groups have no offsets for that name"
         );
         return;
     }
@@ -254,6 +262,15 @@ mod tests {
         let resource = ConfigResource::Topic(name.clone());
         assert_eq!(after.config(&resource, "retention.ms"), Some("-1"));
         assert_eq!(after.config(&resource, "segment.ms"), Some("5000"));
+        let namesake = MetadataRecord::Topic {
+            id: [8; 16],
+            name: name.clone(),
+        };
+        let beside_namesake = raise(before.apply(&[namesake]));
+        assert_eq!(
+            beside_namesake.topic(&format!("{name}x")).map(|topic| topic.id),
+            Some(old.id)
+        );
         assert!(after.acls().contains(&denial(&name)));
         assert!(
             raise(at_level(7)).topic(SHARE_STATE_TOPIC).is_some(),
