@@ -167,7 +167,10 @@ impl Status {
         let features = Step::of(&mut client, &snapshot, None)?;
         let staying = places.iter().filter(|place| !draining.contains(&place.node.0));
         let too_few_racks = narrow::find(&mut client, &snapshot, &Vec::from_iter(staying.cloned()));
-        let moves = reassignments::running(&mut client).unwrap_or_default();
+        // Without a quorum the broker would wait for one, and then refuse.
+        let has_quorum = snapshot.quorum.leader >= 0;
+        let moves = has_quorum.then(|| reassignments::running(&mut client).ok());
+        let moves = moves.flatten().unwrap_or_default();
         let mut only_copies: BTreeMap<i32, usize> = BTreeMap::new();
         let mut counts: BTreeMap<i32, (usize, usize)> = BTreeMap::new();
         let mut partitions = 0;
