@@ -35,7 +35,8 @@ impl Listeners {
                 if !address.ip().is_loopback() {
                     tracing::warn!(
                         listener = name, %address,
-                        "whoever reaches this address can read, change and delete all topics: see docs/start/security.md"
+                        "whoever reaches this address can read, change and delete all topics: see \
+                         docs/start/security.md"
                     );
                 }
             }
