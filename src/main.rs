@@ -38,12 +38,12 @@ use millrace_cli::{
         schema::Schema,
         set_aside::SetAside,
         support_bundle::SupportBundle,
-        topic::Topic,
+        topic::TopicCommands,
         txn::Txn,
         user::User,
     },
     exposure, node_id_of,
-    offline::{Log, Stored},
+    offline::{LogCommand, StoredRecords},
     output::{Output, report},
     store_check, surroundings_of, tune,
 };
@@ -90,12 +90,12 @@ enum Command {
     Tune(tune::Tune),
     /// Verifies, prints and exports the records of a stopped broker.
     #[command(subcommand)]
-    Log(Log),
+    Log(LogCommand),
     /// The same as `log export`, with the exit code 2 if any record was damaged or missing.
     Export {
         /// What is read.
         #[command(flatten)]
-        stored: Stored,
+        stored: StoredRecords,
         /// Folder to create, with a folder for each partition.
         #[arg(long, value_name = "DIR")]
         to: PathBuf,
@@ -108,7 +108,7 @@ enum Command {
     Profile(Profile),
     /// Manages topics and their partitions.
     #[command(subcommand)]
-    Topic(Topic),
+    Topic(TopicCommands),
     /// Writes each line of standard input as a record, and waits until all are acknowledged.
     Produce(Produce),
     /// Prints the records of topics.
@@ -324,7 +324,7 @@ fn main() -> ExitCode {
             Err(error) => fail(error),
         },
         Command::Log(log) => read_offline(log, 3),
-        Command::Export { stored, to, output } => read_offline(Log::Export { stored, to, output }, 2),
+        Command::Export { stored, to, output } => read_offline(LogCommand::Export { stored, to, output }, 2),
         Command::Profile(profile) => finish(profile.run()),
         Command::Topic(topic) => finish(topic.run()),
         Command::Backup(backup) => match backup.run() {
@@ -374,7 +374,7 @@ fn main() -> ExitCode {
 }
 
 /// Runs a command that reads a data folder. `damaged` is the exit code if it finds damage.
-fn read_offline(log: Log, damaged: u8) -> ExitCode {
+fn read_offline(log: LogCommand, damaged: u8) -> ExitCode {
     let read = match log.run() {
         Ok(read) => read,
         Err(error) => return fail(error),

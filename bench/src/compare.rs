@@ -35,7 +35,7 @@ use crate::{
 
 /// Options of `compare`.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct CompareOptions {
     /// The targets.
     #[command(flatten)]
     choice: entrants::Choice,
@@ -87,7 +87,7 @@ pub(crate) struct Options {
     brief_floor: bool,
 }
 
-impl Options {
+impl CompareOptions {
     /// Seconds of load after the start of `target`.
     fn warm_up_of(&self, target: &Target) -> u64 {
         match target {
@@ -182,7 +182,7 @@ pub(crate) fn machine(dir: &Path) -> Vec<String> {
 ///
 /// # Errors
 /// A target does not start, no run has a result, or the folder cannot be written. The results so far are reported.
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &CompareOptions) -> Outcome<()> {
     let mut workloads = workload::load(options.file.as_deref())?;
     if let Some(unknown) = options.only.iter().find(|o| workloads.iter().all(|w| w.name != **o)) {
         return Err(format!("no workload is called {unknown}").into());
@@ -303,7 +303,7 @@ fn warms_up(target: &Target) -> bool {
     matches!(target.product(), Some(Product::Millrace | Product::Kafka))
 }
 
-fn seconds_of_a_round(workloads: &[Workload], entrants: &[Entrant], options: &Options) -> u64 {
+fn seconds_of_a_round(workloads: &[Workload], entrants: &[Entrant], options: &CompareOptions) -> u64 {
     let loads: u64 = workloads.iter().map(|w| w.warm_up + w.seconds + 1).sum();
     let starts = entrants
         .iter()
@@ -345,7 +345,7 @@ pub(crate) fn order(count: usize, round: usize) -> impl Iterator<Item = usize> {
 
 /// The rounds of a series of workloads.
 struct Comparison<'a> {
-    options: &'a Options,
+    options: &'a CompareOptions,
     entrants: &'a [Entrant],
     /// Folder of the results.
     runs: &'a Path,
@@ -516,7 +516,7 @@ mod tests {
         #[derive(clap::Parser)]
         struct Line {
             #[command(flatten)]
-            options: Options,
+            options: CompareOptions,
         }
         let millrace = Target::Millrace {
             binary: PathBuf::new(),

@@ -145,7 +145,7 @@ pub(crate) fn run(dir: &Path, size: usize, extent: Extent) -> Outcome<Floor> {
     prewrite(&read.0, extent.read_file_bytes)?;
     let mut reads = Vec::new();
     for (name, bytes, in_flight) in READS {
-        let mut reader = Reader::new(&read.0, extent.read_file_bytes, bytes, in_flight)?;
+        let mut reader = FileReader::new(&read.0, extent.read_file_bytes, bytes, in_flight)?;
         let alone = reader.read(|began| began.elapsed() >= extent.read_time)?;
         let done = AtomicBool::new(false);
         let (beside, latencies) = thread::scope(|scope| -> Outcome<_> {
@@ -201,7 +201,7 @@ impl Drop for Scratch {
 }
 
 /// Reads a file from front to back and around.
-struct Reader<'a> {
+struct FileReader<'a> {
     file: &'a File,
     file_bytes: u64,
     ring: Option<IoUring>,
@@ -213,9 +213,9 @@ struct Reader<'a> {
 }
 
 // SAFETY: the buffers belong to it alone; whoever has it may use them.
-unsafe impl Send for Reader<'_> {}
+unsafe impl Send for FileReader<'_> {}
 
-impl<'a> Reader<'a> {
+impl<'a> FileReader<'a> {
     fn new(file: &'a File, file_bytes: u64, bytes: usize, in_flight: usize) -> Outcome<Self> {
         Ok(Self {
             file,

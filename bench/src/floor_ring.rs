@@ -36,7 +36,7 @@ struct Connection {
 
 /// Requests that are written together.
 #[derive(Default)]
-struct Group {
+struct WriteGroup {
     payloads: Vec<u8>,
     /// Connections and their answers.
     answers: Vec<(usize, BytesMut)>,
@@ -49,11 +49,11 @@ struct Server {
     file: File,
     at: usize,
     buffers: Vec<Aligned>,
-    gathered: Group,
+    gathered: WriteGroup,
     /// Connections that were read from, and will be again.
     paused: Vec<usize>,
     /// Buffer, answers, and whether it is written; in the order of their submission.
-    in_flight: VecDeque<(usize, Group, bool)>,
+    in_flight: VecDeque<(usize, WriteGroup, bool)>,
 }
 
 /// Serves until the process is ended. The listener's port was printed.
@@ -79,7 +79,7 @@ pub(crate) fn run(listener: TcpListener, dir: &Path) -> Outcome<()> {
         file: open()?,
         at: 0,
         buffers,
-        gathered: Group::default(),
+        gathered: WriteGroup::default(),
         paused: Vec::new(),
         in_flight: VecDeque::new(),
     };

@@ -73,7 +73,7 @@ pub(crate) fn nodes_in(cluster_id: &str) -> Option<usize> {
 
 /// Options of `floor-server`.
 #[derive(clap::Args, Clone)]
-pub(crate) struct Options {
+pub(crate) struct FloorServerOptions {
     /// New folder for its files.
     #[arg(long)]
     dir: PathBuf,
@@ -92,7 +92,7 @@ pub(crate) struct Options {
 ///
 /// # Errors
 /// No port, no folder, or a follower that does not listen.
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &FloorServerOptions) -> Outcome<()> {
     create_dir_all(&options.dir).map_err(|error| format!("{}: {error}", options.dir.display()))?;
     Followers::connect(&options.followers)?;
     FOLLOWERS.store(options.followers.len(), Ordering::Relaxed);
@@ -174,7 +174,7 @@ fn new_file(dir: &Path) -> Outcome<Prewritten> {
     Prewritten::new(file)
 }
 
-fn serve(mut stream: TcpStream, options: &Options) -> Outcome<()> {
+fn serve(mut stream: TcpStream, options: &FloorServerOptions) -> Outcome<()> {
     stream.set_nodelay(true)?;
     let address = stream.local_addr()?;
     let mut followers = Followers::connect(&options.followers)?;

@@ -58,7 +58,7 @@ struct Cli {
 enum Command {
     /// Runs Millrace and Apache Kafka in turn on this machine and writes a report.
     #[command(after_help = workload::listed())]
-    Compare(compare::Options),
+    Compare(compare::CompareOptions),
     /// Runs one workload against a running broker.
     Run(Run),
     /// Times features beside Apache Kafka or the tool that a user would pick, each with a small input and one of ten
@@ -66,38 +66,38 @@ enum Command {
     Costs(features::costs::Options),
     /// Measures transactions on Millrace and Apache Kafka in turn. With three nodes or more, it ends
     /// by killing the coordinator's node.
-    Transactions(features::transactions::Options),
+    Transactions(features::transactions::TransactionsOptions),
     /// Measures the log cleaners of Millrace and Apache Kafka in turn.
-    Compaction(features::compaction::Options),
+    Compaction(features::compaction::CompactionOptions),
     /// Measures consumer groups and share groups on Millrace and Apache Kafka in turn.
-    Groups(features::groups::Options),
+    Groups(features::groups::GroupsOptions),
     /// Measures the console's pages, and producers beside the console, a search and the scrubber.
-    Console(features::console::Options),
+    Console(features::console::ConsoleOptions),
     /// Offers Millrace and Apache Kafka more small batches than they can take, and draws the accepted
     /// rate and the latency of light clients.
-    Overload(features::overload::Options),
+    Overload(features::overload::OverloadOptions),
     /// Measures bulk producers and a quiet topic on a volume with caps on bytes and requests, on Millrace and Apache
     /// Kafka in turn. Needs root.
-    Volume(features::volume::Options),
+    Volume(features::volume::VolumeOptions),
     /// Measures how fast a consumer with a slow handler catches up, on Millrace and Apache Kafka in turn.
-    Backlog(features::backlog::Options),
+    Backlog(features::backlog::BacklogOptions),
     /// Measures the time from a producer to a consumer on this host for each durability level and
     /// transport, beside a bare relay, NATS and librdkafka, and draws a chart.
-    Latency(latency::Options),
+    Latency(latency::LatencyOptions),
     /// Measures the CPU time and throughput of millrace-client and rdkafka with the same rkyv archives,
     /// on Millrace and Apache Kafka in turn.
     #[cfg(feature = "rdkafka")]
-    Clients(features::clients::Options),
+    Clients(features::clients::ClientsOptions),
     /// Measures a producer's latency while a node, a disk or the network of a cluster fails, on
     /// Millrace and Apache Kafka in turn. Needs root.
     #[cfg(feature = "rdkafka")]
-    Faults(faults::Options),
+    Faults(faults::FaultOptions),
     /// Counts wake-ups, system calls, flushes and disk bytes for several numbers of shards, and
     /// draws rate and latency by cores.
     #[cfg(feature = "rdkafka")]
-    Scale(scale::Options),
+    Scale(scale::ScaleOptions),
     /// Tries settings of a broker on this machine with one workload, and proposes the best.
-    Tune(tune::Options),
+    Tune(tune::TuneOptions),
     /// Writes the report of existing results again.
     Report {
         /// Folder that `compare` has written.
@@ -119,9 +119,9 @@ enum Command {
         count: usize,
     },
     /// Serves as the floor in `compare`: writes, flushes and answers, and does nothing else.
-    FloorServer(floor_server::Options),
+    FloorServer(floor_server::FloorServerOptions),
     /// Serves as the floor in `latency`: copies bytes from one connection to another.
-    RelayServer(latency::relay::Options),
+    RelayServer(latency::relay::RelayOptions),
 }
 
 /// A run against a running broker.
@@ -131,7 +131,7 @@ struct Run {
     #[arg(long, default_value = "127.0.0.1:9092")]
     target: String,
     #[command(flatten)]
-    load: workload::Options,
+    load: workload::WorkloadOptions,
     /// Setting of the topic, NAME=VALUE.
     #[arg(long = "topic-config")]
     topic_config: Vec<String>,

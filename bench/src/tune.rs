@@ -24,9 +24,9 @@ use crate::{
 
 /// Options of `tune`.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct TuneOptions {
     #[command(flatten)]
-    load: workload::Options,
+    load: workload::WorkloadOptions,
     /// Take rate, record size, busy partitions and connections from a running broker: its
     /// `admin.listen`.
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "workload")]
@@ -197,7 +197,7 @@ fn details() -> [Vec<String>; 4] {
 }
 
 /// Measures candidates in turn and prints their medians. The first one is the one to beat.
-fn measure(options: &Options, w: &Workload, candidates: &[Vec<String>]) -> Outcome<Vec<Tried>> {
+fn measure(options: &TuneOptions, w: &Workload, candidates: &[Vec<String>]) -> Outcome<Vec<Tried>> {
     let binary = target::millrace(options.millrace.as_deref())?;
     let mut results: Vec<Vec<RunResult>> = vec![Vec::new(); candidates.len()];
     let variant = Variant {
@@ -248,7 +248,7 @@ fn best<'a>(tried: &'a [Tried], w: &Workload) -> Option<&'a Tried> {
 ///
 /// # Errors
 /// A broker does not start or fails, or a setting is not valid.
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &TuneOptions) -> Outcome<()> {
     let mut w = options.load.workload()?;
     if let Some(address) = &options.like {
         w = of_running(address, w)?;

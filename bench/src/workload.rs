@@ -156,7 +156,7 @@ impl Workload {
 /// A workload on the command line. Defaults are those of [`Workload`].
 #[derive(clap::Args)]
 #[group(skip)]
-pub(crate) struct Options {
+pub(crate) struct WorkloadOptions {
     /// Name of a standard workload, or of one in `--file`; the other options change it.
     #[arg(long)]
     workload: Option<String>,
@@ -210,7 +210,7 @@ pub(crate) struct Options {
     seconds: Option<u64>,
 }
 
-impl Options {
+impl WorkloadOptions {
     /// The workload.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use std::{error::Error, time::Instant};
 use millrace_cluster::{
     metadata::NodeId,
     planner::{
-        Log, Partition, Plan, Topics, Usage,
+        LogUsage, Plan, PlannedPartition, Topics, Usage,
         placement::{Place, spread},
     },
 };
@@ -29,13 +29,16 @@ fn uniform(seed: usize) -> f64 {
 /// Partitions have 1 MB to 10 GB by their topic, give or take a half.
 fn topics(places: &[Place], count: usize, usage: &mut Usage) -> Topics {
     let topic = |number: usize| {
-        let mut logs = vec![Log::default(); PARTITIONS_PER_TOPIC];
+        let mut logs = vec![LogUsage::default(); PARTITIONS_PER_TOPIC];
         for (index, log) in logs.iter_mut().enumerate() {
             log.bytes = (1e6 * 1e4_f64.powf(uniform(number)) * (0.5 + uniform(number * index))) as u64;
         }
         usage.topics.insert(number.to_string(), logs);
         let replicas = spread(places, number * 7, PARTITIONS_PER_TOPIC, 3);
-        (number.to_string(), replicas.into_iter().map(Partition::on).collect())
+        (
+            number.to_string(),
+            replicas.into_iter().map(PlannedPartition::on).collect(),
+        )
     };
     (0..count).map(topic).collect()
 }

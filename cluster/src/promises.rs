@@ -26,12 +26,12 @@ pub fn length(failover_timeout: Duration) -> Duration {
 
 /// A leader's request. The response is the length of the promise, which is 0 for a refusal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Request {
+pub struct PromiseRequest {
     pub leader: NodeId,
     pub version: u64,
 }
 
-impl Request {
+impl PromiseRequest {
     #[must_use]
     pub fn encode(self) -> Bytes {
         [&self.leader.0.to_le_bytes()[..], &self.version.to_le_bytes()]
@@ -66,7 +66,7 @@ pub struct Given {
 
 impl Given {
     /// Gives a promise if the leader has the `installed` metadata. No later version may be on its way to the shards.
-    pub fn give(&mut self, request: Request, installed: &Image, until: Duration) -> bool {
+    pub fn give(&mut self, request: PromiseRequest, installed: &Image, until: Duration) -> bool {
         let gives = request.version == installed.version && installed.is_active(request.leader);
         if gives {
             let before = self.until.insert(request.leader, until);
@@ -142,14 +142,14 @@ mod tests {
 
     #[test]
     fn requests_and_responses_keep_their_bytes() {
-        let request = Request {
+        let request = PromiseRequest {
             leader: NodeId(3),
             version: 258,
         };
         let bytes = [3, 0, 0, 0, 2, 1, 0, 0, 0, 0, 0, 0];
         assert_eq!(request.encode(), bytes[..]);
-        assert_eq!(Request::decode(&bytes), Some(request));
-        assert_eq!(Request::decode(&bytes[1..]), None);
+        assert_eq!(PromiseRequest::decode(&bytes), Some(request));
+        assert_eq!(PromiseRequest::decode(&bytes[1..]), None);
         assert_eq!(encode_length(ms(300)), [44, 1, 0, 0][..]);
         assert_eq!(
             [&[44, 1, 0, 0][..], &[44], &[255; 4]].map(decode_length),

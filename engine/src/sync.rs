@@ -16,11 +16,11 @@ use crate::pool::Allowance;
 /// many wait.
 #[derive(Default)]
 pub struct WaitList {
-    waiting: RefCell<Waiting>,
+    waiting: RefCell<Wakers>,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct Wakers {
     wakers: Vec<Option<Waker>>,
     /// Free indexes of `wakers`.
     free: Vec<usize>,

@@ -71,7 +71,7 @@ impl MarkReceiver {
 
     /// Waits until [`take_changed`](Self::take_changed) would return a place.
     pub async fn wait(&self) {
-        let waiting = Waiting(&self.inbox);
+        let waiting = WakerGuard(&self.inbox);
         poll_fn(|cx| {
             let mut inbox = lock(waiting.0);
             if !inbox.changed.is_empty() {
@@ -85,9 +85,9 @@ impl MarkReceiver {
 }
 
 /// Removes the waker when a wait ends in any way.
-struct Waiting<'a>(&'a Mutex<Inbox>);
+struct WakerGuard<'a>(&'a Mutex<Inbox>);
 
-impl Drop for Waiting<'_> {
+impl Drop for WakerGuard<'_> {
     fn drop(&mut self) {
         lock(self.0).waker = None;
     }

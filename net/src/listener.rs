@@ -285,9 +285,9 @@ impl<R: futures_lite::AsyncRead + Unpin> FrameReader<R> {
 type SharedSocket = Rc<RefCell<TcpStream>>;
 
 /// What comes from a client, decrypted.
-pub struct Incoming(Source);
+pub struct Incoming(ReadSource);
 
-enum Source {
+enum ReadSource {
     Socket(SharedSocket, Option<Decrypting>),
     Ring(Box<RingHalf>),
     Other(Box<dyn AsyncRead + Unpin>),
@@ -296,10 +296,10 @@ enum Source {
 impl AsyncRead for Incoming {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, out: &mut [u8]) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
-            Source::Socket(socket, None) => Pin::new(&mut *socket.borrow_mut()).poll_read(context, out),
-            Source::Socket(socket, Some(tls)) => tls.poll_read(&mut *socket.borrow_mut(), context, out),
-            Source::Ring(half) => half.poll_read(context, out),
-            Source::Other(half) => Pin::new(half).poll_read(context, out),
+            ReadSource::Socket(socket, None) => Pin::new(&mut *socket.borrow_mut()).poll_read(context, out),
+            ReadSource::Socket(socket, Some(tls)) => tls.poll_read(&mut *socket.borrow_mut(), context, out),
+            ReadSource::Ring(half) => half.poll_read(context, out),
+            ReadSource::Other(half) => Pin::new(half).poll_read(context, out),
         }
     }
 }
@@ -428,7 +428,12 @@ pub fn split(stream: TcpStream, tls: Option<TlsSession>, limit: usize) -> (Frame
     let write = Rc::new(RefCell::new(stream));
     let read = Rc::clone(&write);
     let (decrypting, encrypting) = tls.map(tls::halves).unzip();
-    let (reader, mut writer) = halves(Source::Socket(read, decrypting), Sink::Socket(write), traffic, limit);
+    let (reader, mut writer) = halves(
+        ReadSource::Socket(read, decrypting),
+        Sink::Socket(write),
+        traffic,
+        limit,
+    );
     writer.tls = encrypting;
     (reader, writer)
 }
@@ -438,7 +443,7 @@ pub fn split_ring(ring: &Rc<SharedRing>, limit: usize) -> (FrameReader<Incoming>
     let traffic = Traffic::of(ring.as_fd().as_raw_fd());
     let (read, write) = RingHalf::both(ring);
     halves(
-        Source::Ring(Box::new(read)),
+        ReadSource::Ring(Box::new(read)),
         Sink::Ring(Box::new(write)),
         traffic,
         limit,
@@ -451,11 +456,11 @@ pub fn split_other(
     write: impl AsyncWrite + Unpin + 'static,
     limit: usize,
 ) -> (FrameReader<Incoming>, Writer) {
-    let (source, sink) = (Source::Other(Box::new(read)), Sink::Other(Box::new(write)));
+    let (source, sink) = (ReadSource::Other(Box::new(read)), Sink::Other(Box::new(write)));
     halves(source, sink, Traffic::default(), limit)
 }
 
-fn halves(source: Source, half: Sink, traffic: Traffic, limit: usize) -> (FrameReader<Incoming>, Writer) {
+fn halves(source: ReadSource, half: Sink, traffic: Traffic, limit: usize) -> (FrameReader<Incoming>, Writer) {
     let traffic = Rc::new(traffic);
     let mut reader = FrameReader::new(Incoming(source), limit);
     reader.traffic = Rc::clone(&traffic);

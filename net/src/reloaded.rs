@@ -18,11 +18,11 @@ pub struct Reloaded<T> {
     /// Names it in the log, for example "certificates for clients".
     what: &'static str,
     paths: Vec<PathBuf>,
-    state: Mutex<State<T>>,
+    state: Mutex<LastLoad<T>>,
 }
 
 #[derive(Debug)]
-struct State<T> {
+struct LastLoad<T> {
     value: Arc<T>,
     /// Times at which the files were last written.
     written: Vec<Option<SystemTime>>,
@@ -44,7 +44,7 @@ impl<T> Reloaded<T> {
     pub fn new<E>(what: &'static str, paths: Vec<PathBuf>, load: impl FnOnce() -> Result<T, E>) -> Result<Self, E> {
         // A file that changes while it is read is read again.
         let written = written(&paths);
-        let state = State {
+        let state = LastLoad {
             value: Arc::new(load()?),
             written,
             looked: Instant::now(),

@@ -26,7 +26,7 @@ use rustls::{
 
 pub use crate::certificates::TlsFileError;
 use crate::{
-    certificates::{Contents, KeyStore, Policy, Source, TrustStore, explain},
+    certificates::{Contents, KeySource, KeyStore, Policy, TrustStore, explain},
     reloaded::Reloaded,
 };
 
@@ -76,7 +76,7 @@ fn content(path: &Path, reason: impl ToString) -> TlsFileError {
 /// [`TlsFileError`].
 pub fn roots(path: &Path) -> Result<Arc<RootCertStore>, TlsFileError> {
     let mut roots = RootCertStore::empty();
-    for certificate in Source::File(path.to_owned()).take(Contents::certificates)? {
+    for certificate in KeySource::File(path.to_owned()).take(Contents::certificates)? {
         roots.add(certificate).map_err(|e| content(path, e))?;
     }
     Ok(Arc::new(roots))
@@ -136,7 +136,7 @@ impl TlsAcceptor {
             settings.keystore.key.as_ref(),
             settings.truststore.as_ref().map(|store| &store.certificates),
         ];
-        let paths = sources.into_iter().flatten().filter_map(Source::path);
+        let paths = sources.into_iter().flatten().filter_map(KeySource::path);
         let paths = paths.map(Path::to_owned).collect();
         let loaded = Reloaded::new("certificates for clients", paths, || load(&settings))?;
         Ok(Self { settings, loaded })
@@ -155,11 +155,11 @@ impl TlsAcceptor {
     }
 
     /// Gives bytes of the client to the handshake.
-    fn step(&self, known: Option<ServerConnection>, mut received: &[u8]) -> Step {
+    fn step(&self, known: Option<ServerConnection>, mut received: &[u8]) -> HandshakeStep {
         let mut session = match known.map_or_else(|| ServerConnection::new(self.config()), Ok) {
             Ok(session) => session,
             Err(error) => {
-                return Step {
+                return HandshakeStep {
                     session: None,
                     to_send: Vec::new(),
                     failed: Some(error.to_string()),
@@ -178,7 +178,7 @@ impl TlsAcceptor {
         // After a failure this is the alert that tells the client why.
         let mut to_send = Vec::new();
         take_out(&mut session, &mut to_send);
-        Step {
+        HandshakeStep {
             session: Some(session),
             to_send,
             failed,
@@ -196,7 +196,7 @@ fn take_out(session: &mut ServerConnection, out: &mut Vec<u8>) {
 }
 
 /// The handshake after some bytes of the client.
-struct Step {
+struct HandshakeStep {
     session: Option<ServerConnection>,
     to_send: Vec<u8>,
     failed: Option<String>,
@@ -250,7 +250,7 @@ where
         }
         let received = buffer[..read].to_vec();
         let acceptor = Arc::clone(acceptor);
-        let Step {
+        let HandshakeStep {
             session,
             to_send,
             failed,
@@ -420,7 +420,7 @@ mod tests {
         fs::write(&keystore, made.signing_key.serialize_pem() + &made.cert.pem()).expect("a file");
         let settings = TlsSettings {
             keystore: KeyStore {
-                certificates: Source::File(keystore.clone()),
+                certificates: KeySource::File(keystore.clone()),
                 key: None,
                 password: None,
                 key_password: None,

@@ -268,7 +268,7 @@ impl<S: 'static> Router<S> {
 }
 
 /// The items of a list that concern one shard.
-pub struct Part<T> {
+pub struct ShardItems<T> {
     /// The shard.
     pub shard: usize,
     /// Positions of the items in the list.
@@ -278,15 +278,15 @@ pub struct Part<T> {
 }
 
 /// Splits a list of (position, shard, item) by shard.
-pub fn by_shard<T>(items: impl Iterator<Item = (usize, usize, T)>) -> Vec<Part<T>> {
-    let mut parts: Vec<Part<T>> = Vec::new();
+pub fn by_shard<T>(items: impl Iterator<Item = (usize, usize, T)>) -> Vec<ShardItems<T>> {
+    let mut parts: Vec<ShardItems<T>> = Vec::new();
     for (place, shard, item) in items {
         match parts.iter_mut().find(|part| part.shard == shard) {
             Some(part) => {
                 part.places.push(place);
                 part.items.push(item);
             }
-            None => parts.push(Part {
+            None => parts.push(ShardItems {
                 shard,
                 places: vec![place],
                 items: vec![item],

@@ -20,7 +20,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::{first_shard::FirstShard, host_names::HostNames, logins::Logins, refusal::Refusal};
+use crate::{first_shard::FirstShard, host_names::HostNames, logins::Logins, refusal::GateRefusal};
 
 /// The first byte of a TLS handshake (RFC 8446, 5.1), with which no method of HTTP begins.
 const HANDSHAKE: u8 = 22;
@@ -83,27 +83,27 @@ impl Gate {
     }
 
     /// Checks a request, and returns who has sent it.
-    pub(crate) async fn admit(&self, head: &Parts, stranger: &Stranger) -> Result<Access, Refusal> {
+    pub(crate) async fn admit(&self, head: &Parts, stranger: &Stranger) -> Result<Access, GateRefusal> {
         if self.tls.is_some() && !stranger.has_tls {
-            return Err(Refusal::NoTls);
+            return Err(GateRefusal::NoTls);
         }
         // Any web page can make a browser send this, with the browser's address and remembered password.
         if head.headers.contains_key(ORIGIN) && head.method != Method::GET {
-            return Err(Refusal::FromWebPage);
+            return Err(GateRefusal::FromWebPage);
         }
         self.check_certificate(stranger)?;
         let access = stranger.access.copy();
         // For a stranger's name a browser has no password, and accepts no certificate of the broker.
         match &self.logins {
             Some(logins) => logins.log_in(&head.headers, &access).await?,
-            None if !stranger.has_tls && !self.has_own_name(head) => return Err(Refusal::ForeignHost),
+            None if !stranger.has_tls && !self.has_own_name(head) => return Err(GateRefusal::ForeignHost),
             None => {}
         }
         Ok(access)
     }
 
     /// Fails if the certificate or the password of a request that was admitted no longer counts.
-    pub(crate) fn confirm(&self, stranger: &Stranger, password: Option<&UsedPassword>) -> Result<(), Refusal> {
+    pub(crate) fn confirm(&self, stranger: &Stranger, password: Option<&UsedPassword>) -> Result<(), GateRefusal> {
         assert_eq!(
             stranger.has_tls,
             self.tls.is_some(),
@@ -116,12 +116,12 @@ impl Gate {
         }
     }
 
-    fn check_certificate(&self, stranger: &Stranger) -> Result<(), Refusal> {
+    fn check_certificate(&self, stranger: &Stranger) -> Result<(), GateRefusal> {
         let (Some(tls), Some(certificate)) = (&self.tls, &stranger.certificate) else {
             return Ok(());
         };
         let checked = certificate.borrow_mut().check(tls.client_verifier());
-        checked.map_err(|error| Refusal::WrongLogin {
+        checked.map_err(|error| GateRefusal::WrongLogin {
             reason: error.to_string(),
         })
     }

@@ -23,7 +23,7 @@ use millrace_broker::{
 use millrace_cluster::access::token::TokenError;
 use siphasher::sip128::{Hasher128, SipHasher};
 
-use crate::{first_shard::FirstShard, refusal::Refusal};
+use crate::{first_shard::FirstShard, refusal::GateRefusal};
 
 /// Users whose passwords are remembered. With more, all are forgotten.
 const REMEMBERED_MAX: usize = 10_000;
@@ -63,9 +63,9 @@ impl Logins {
     }
 
     /// Makes `client` the user that a request's headers prove. A wrong proof is a failed login, as by SASL.
-    pub(crate) async fn log_in(&self, headers: &HeaderMap, client: &Access) -> Result<(), Refusal> {
+    pub(crate) async fn log_in(&self, headers: &HeaderMap, client: &Access) -> Result<(), GateRefusal> {
         let checked = self.check(headers, client).await;
-        if let Err(refusal @ Refusal::WrongLogin { .. }) = &checked {
+        if let Err(refusal @ GateRefusal::WrongLogin { .. }) = &checked {
             self.shard.clients.connections.note_refused(RefusalReason::Login);
             client.note_refused_login(&refusal.to_string());
             // Slows down whoever tries passwords, and nobody else.
@@ -75,8 +75,8 @@ impl Logins {
     }
 
     /// Fails if a password has been replaced or deleted since a request logged in with it.
-    pub(crate) fn confirm(&self, password: &UsedPassword) -> Result<(), Refusal> {
-        let view = self.shard.view().ok_or(Refusal::Starting)?;
+    pub(crate) fn confirm(&self, password: &UsedPassword) -> Result<(), GateRefusal> {
+        let view = self.shard.view().ok_or(GateRefusal::Starting)?;
         password.is_in(&view.image).then_some(()).ok_or_else(wrong_password)
     }
 
@@ -89,9 +89,9 @@ impl Logins {
         }
     }
 
-    async fn check(&self, headers: &HeaderMap, client: &Access) -> Result<(), Refusal> {
+    async fn check(&self, headers: &HeaderMap, client: &Access) -> Result<(), GateRefusal> {
         let offered = self.offered();
-        let header = headers.get(AUTHORIZATION).ok_or(Refusal::NoLogin { offered })?;
+        let header = headers.get(AUTHORIZATION).ok_or(GateRefusal::NoLogin { offered })?;
         let header = header.to_str().unwrap_or_default();
         let token = header
             .split_once(' ')
@@ -107,7 +107,7 @@ impl Logins {
             }
             _ => {
                 let reason = format!("this port takes only {offered}");
-                return Err(Refusal::WrongLogin { reason });
+                return Err(GateRefusal::WrongLogin { reason });
             }
         }
         Ok(())
@@ -128,8 +128,8 @@ impl Logins {
         delay.await.unwrap_or_default()
     }
 
-    async fn check_password(&self, user: String, given: String) -> Result<UsedPassword, Refusal> {
-        let view = self.shard.view().ok_or(Refusal::Starting)?;
+    async fn check_password(&self, user: String, given: String) -> Result<UsedPassword, GateRefusal> {
+        let view = self.shard.view().ok_or(GateRefusal::Starting)?;
         let mut hasher = self.hasher;
         given.hash(&mut hasher);
         let digest = hasher.finish128().as_u128();
@@ -143,7 +143,7 @@ impl Logins {
         let check = self
             .shard
             .ask(async move |service| linux_calls::check_password(&service, &name, &given).await);
-        let password = check.await.ok_or(Refusal::Busy)?.ok_or_else(wrong_password)?;
+        let password = check.await.ok_or(GateRefusal::Busy)?.ok_or_else(wrong_password)?;
         // Otherwise it would count for as long as another user has its password.
         assert_eq!(password.user(), user, "a password is remembered for its own user");
         let mut verified = self.verified.borrow_mut();
@@ -159,13 +159,13 @@ impl Logins {
     }
 }
 
-fn wrong_password() -> Refusal {
+fn wrong_password() -> GateRefusal {
     let reason = "the user or the password is wrong".into();
-    Refusal::WrongLogin { reason }
+    GateRefusal::WrongLogin { reason }
 }
 
 /// Returns the token's user.
-async fn check_token(keys: &TokenKeys, token: &str) -> Result<String, Refusal> {
+async fn check_token(keys: &TokenKeys, token: &str) -> Result<String, GateRefusal> {
     let now_s = || {
         SystemTime::UNIX_EPOCH
             .elapsed()
@@ -175,7 +175,9 @@ async fn check_token(keys: &TokenKeys, token: &str) -> Result<String, Refusal> {
         Err(TokenError::UnknownKey(_)) if keys.fetch_again().await => keys.check(token, now_s()),
         checked => checked,
     };
-    checked.map(|bearer| bearer.user).map_err(|error| Refusal::WrongLogin {
-        reason: error.to_string(),
-    })
+    checked
+        .map(|bearer| bearer.user)
+        .map_err(|error| GateRefusal::WrongLogin {
+            reason: error.to_string(),
+        })
 }

@@ -5,7 +5,7 @@ use thiserror::Error;
 
 /// A refusal of the gate.
 #[derive(Debug, Error)]
-pub enum Refusal {
+pub enum GateRefusal {
     /// The port has TLS, and the connection does not.
     #[error("this port needs TLS: use https://")]
     NoTls,
@@ -35,7 +35,7 @@ pub enum Refusal {
     Busy,
 }
 
-impl Refusal {
+impl GateRefusal {
     /// The status of its response.
     #[must_use]
     pub fn status(&self) -> StatusCode {

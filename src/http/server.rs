@@ -36,7 +36,7 @@ use crate::{
     first_shard::FirstShard,
     gate::{Gate, Stranger},
     port::Port,
-    refusal::Refusal,
+    refusal::GateRefusal,
 };
 
 /// Time for a TLS handshake, and for a request's body.
@@ -46,7 +46,7 @@ pub const TRANSFER_TIME: Duration = Duration::from_secs(10);
 pub type Response = hyper::Response<Full<Bytes>>;
 
 /// What the connections of a port may take.
-pub struct Limits {
+pub struct PortLimits {
     /// Connections at once.
     pub connections_max: usize,
     /// Connections from one address; further ones are closed, so that it leaves some to others.
@@ -77,7 +77,7 @@ pub struct Sender {
 /// What a port serves.
 pub trait Routes: 'static {
     /// The limits of its connections.
-    const LIMITS: Limits;
+    const LIMITS: PortLimits;
 
     /// The response to a GET that passes no gate, if `path` is a health check. It must name nothing that clients store.
     fn check_health(&self, _path: &str) -> impl Future<Output = Option<Response>> {
@@ -88,7 +88,7 @@ pub trait Routes: 'static {
     fn respond(&self, head: &Parts, body: &mut Incoming, sender: Sender) -> impl Future<Output = Response>;
 
     /// Words a refusal of the gate as the port's clients expect errors.
-    fn refuse(&self, refusal: &Refusal) -> Response;
+    fn refuse(&self, refusal: &GateRefusal) -> Response;
 }
 
 impl Port {
@@ -227,7 +227,7 @@ impl<R: Routes> Server<R> {
         response
     }
 
-    async fn route(&self, head: &Parts, body: &mut Incoming, connection: &Connection) -> Result<Response, Refusal> {
+    async fn route(&self, head: &Parts, body: &mut Incoming, connection: &Connection) -> Result<Response, GateRefusal> {
         let is_read = matches!(head.method, Method::GET | Method::HEAD);
         if is_read && let Some(health) = self.routes.check_health(head.uri.path()).await {
             return Ok(health);

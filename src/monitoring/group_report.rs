@@ -16,7 +16,7 @@ use millrace_cluster::{
     group::{
         classic::Group,
         modern::{GroupType, TaskCounts},
-        positions::Log,
+        positions::PartitionExtent,
     },
     lag,
     metadata::{Image, TopicImage},
@@ -221,7 +221,7 @@ pub(super) async fn led_lags(service: Rc<Service>, ends: Ends) -> LedLags {
     let led = move || {
         let led_log = |(key, offsets): (PartitionKey, Range<Offset>)| {
             let leader = view.image.partition(&key.topic, key.partition)?.leader;
-            (leader == Some(view.me)).then(|| Log {
+            (leader == Some(view.me)).then(|| PartitionExtent {
                 key: key.into(),
                 start: offsets.start,
                 end: offsets.end,

@@ -51,7 +51,7 @@ use millrace_broker::{
 };
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
 use millrace_engine::sync::concurrently;
-use millrace_http::{FirstShard, Limits, Port, Refusal, Routes, Sender};
+use millrace_http::{FirstShard, GateRefusal, Port, PortLimits, Routes, Sender};
 use rustix::thread::sched_setaffinity;
 
 pub use self::console::browse;
@@ -139,7 +139,7 @@ struct Pages {
 
 impl Routes for Pages {
     // A later request starts at most 10 s after its connection, and has the other 20 s for itself.
-    const LIMITS: Limits = Limits {
+    const LIMITS: PortLimits = PortLimits {
         connections_max: 64,
         connections_max_per_address: 16,
         is_for_clients: false,
@@ -187,18 +187,18 @@ impl Routes for Pages {
         self.route(head, sender).await
     }
 
-    fn refuse(&self, refusal: &Refusal) -> Response<Full<Bytes>> {
+    fn refuse(&self, refusal: &GateRefusal) -> Response<Full<Bytes>> {
         text(refusal.status(), format!("{refusal}\n"))
     }
 }
 
 impl Pages {
-    fn describes_cluster(&self, access: &Access) -> Result<bool, Refusal> {
+    fn describes_cluster(&self, access: &Access) -> Result<bool, GateRefusal> {
         let rules = &self.monitor.clients.authorizer;
         if !rules.is_on {
             return Ok(true);
         }
-        let view = self.shard.view().ok_or(Refusal::Starting)?;
+        let view = self.shard.view().ok_or(GateRefusal::Starting)?;
         let may = access.judge(
             rules,
             view.image.acls(),

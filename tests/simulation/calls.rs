@@ -13,7 +13,7 @@ use futures_lite::future::{self, BoxedLocal};
 use millrace_broker::{
     replication::{
         Replication,
-        calls::{self, CallError, CallKind, PAYLOAD_MAX, Refusal, Request, Shards, TIMEOUT},
+        calls::{self, CallError, CallKind, CallRefusal, IncomingCall, PAYLOAD_MAX, Shards, TIMEOUT},
         node_calls::{NodeCallError, call_node},
         services::{Connector, Stream},
     },
@@ -86,7 +86,7 @@ impl Connector<Simulated> for Wires {
 }
 
 impl Shards for Wires {
-    fn deliver(&self, shard: ShardId, request: Request) -> BoxedLocal<Result<Bytes, Refusal>> {
+    fn deliver(&self, shard: ShardId, request: IncomingCall) -> BoxedLocal<Result<Bytes, CallRefusal>> {
         let peer = self.bench().shard(self.1 * SHARDS + shard.index());
         Box::pin(async move { calls::handle(&peer, request).await })
     }

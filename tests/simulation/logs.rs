@@ -63,15 +63,15 @@ pub(crate) async fn produce(member: &Member, append: Append, wait: Wait) -> Resu
 
 /// The committed records of a partition.
 #[derive(Default)]
-pub(crate) struct Log {
+pub(crate) struct CommittedLog {
     pub(crate) start: Offset,
     pub(crate) end: Offset,
     pub(crate) records: Vec<(Offset, Record)>,
 }
 
 /// Reads a partition from its log start offset to its high watermark.
-pub(crate) async fn read(wire: &Wire, key: PartitionKey) -> Log {
-    let (mut log, mut max_bytes) = (Log::default(), 1 << 20);
+pub(crate) async fn read(wire: &Wire, key: PartitionKey) -> CommittedLog {
+    let (mut log, mut max_bytes) = (CommittedLog::default(), 1 << 20);
     loop {
         let offset = log.end;
         let mut fetch = requests::fetch(key, LeaderEpoch::NONE, offset, max_bytes);

@@ -70,7 +70,7 @@ use std::{fmt::Debug, panic, rc::Rc, thread};
 use self::{
     plan::Plan,
     tally::{Histories, Tally, assert_happened},
-    world::histories::{self, Mistake, Outcome},
+    world::histories::{self, HistoryCounts, Mistake},
 };
 
 /// The broker's allocator. An unoptimized build of it is slower than the system's.
@@ -161,7 +161,7 @@ fn run_seeds<T: Send>(from: u64, seeds: u64, run: fn(u64) -> Result<T, String>) 
     results.into_iter().flatten().collect()
 }
 
-fn plain(seed: u64) -> Result<Outcome, String> {
+fn plain(seed: u64) -> Result<HistoryCounts, String> {
     histories::run(histories::busy(seed).with_acks_one(), Mistake::None)
 }
 
@@ -270,7 +270,7 @@ fn nothing_acknowledged_is_lost_by_brokers() {
     let Some(outcomes) = histories(SEEDS, plain) else {
         return;
     };
-    let sum = |part: fn(&Outcome) -> usize| outcomes.iter().map(part).sum::<usize>();
+    let sum = |part: fn(&HistoryCounts) -> usize| outcomes.iter().map(part).sum::<usize>();
     let (acknowledged, elections, crashes) = (sum(|o| o.acknowledged), sum(|o| o.elections), sum(|o| o.crashes));
     let (commits, reads) = (sum(|o| o.commits), sum(|o| o.reads));
     println!("{acknowledged} records, {commits} commits, {reads} reads, {elections} elections, {crashes} crashes");
@@ -285,7 +285,7 @@ fn transactions_are_atomic_and_compaction_keeps_last_values() {
     let Some(outcomes) = histories(EXACTLY_ONCE_SEEDS, |seed| exactly_once::run(Plan::new(seed))) else {
         return;
     };
-    let sum = |part: fn(&exactly_once::Outcome) -> usize| outcomes.iter().map(part).sum::<usize>();
+    let sum = |part: fn(&exactly_once::HistoryCounts) -> usize| outcomes.iter().map(part).sum::<usize>();
     let (committed, aborted, excused) = (sum(|o| o.committed), sum(|o| o.aborted), sum(|o| o.excused));
     let (repeated, ambushes, purged) = (sum(|o| o.repeated), sum(|o| o.ambushes), sum(|o| o.purged));
     println!(
@@ -378,7 +378,7 @@ fn share_groups_that_wait_deliver_no_record_early_and_finish_all() {
     );
 }
 
-fn with_real_clients(seed: u64) -> Result<real_clients::Outcome, String> {
+fn with_real_clients(seed: u64) -> Result<real_clients::HistoryCounts, String> {
     real_clients::run(Plan::new(seed), real_clients::Mistake::None)
 }
 
@@ -387,7 +387,7 @@ fn the_real_client_reads_and_copies_each_record_once() {
     let Some(outcomes) = histories(REAL_CLIENT_SEEDS, with_real_clients) else {
         return;
     };
-    let sum = |part: fn(&real_clients::Outcome) -> usize| outcomes.iter().map(part).sum::<usize>();
+    let sum = |part: fn(&real_clients::HistoryCounts) -> usize| outcomes.iter().map(part).sum::<usize>();
     let (committed, aborted, copied) = (sum(|o| o.committed), sum(|o| o.aborted), sum(|o| o.copied));
     let (acknowledged, cuts, elections) = (sum(|o| o.acknowledged), sum(|o| o.cuts), sum(|o| o.elections));
     println!(

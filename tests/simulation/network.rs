@@ -35,9 +35,9 @@ fn pair(a: usize, b: usize) -> Pair {
 
 /// The network of a cluster.
 #[derive(Clone)]
-pub(crate) struct Network(Rc<State>);
+pub(crate) struct Network(Rc<NetworkState>);
 
-struct State {
+struct NetworkState {
     now: Cell<i64>,
     rng: RefCell<SimRng>,
     /// Frames that were sent.
@@ -230,7 +230,7 @@ pub(crate) type Ends = (Sender, Receiver);
 
 impl Network {
     pub(crate) fn new(seed: u64) -> Self {
-        Self(Rc::new(State {
+        Self(Rc::new(NetworkState {
             now: Cell::new(0),
             rng: RefCell::new(SimRng::new(seed)),
             frames: Cell::new(0),

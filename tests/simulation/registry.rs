@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use millrace_broker::{
     node::Node,
-    registry_topic::client::{self, Found, Position, TopicError},
+    registry_topic::client::{self, Position, ReadRecords, TopicError},
 };
 use millrace_cluster::{controller::registry_topic::TOPIC, metadata::ConfigResource};
 use millrace_engine::{disk::sim::SimHost, host::Host};
@@ -56,7 +56,7 @@ impl Shard {
 }
 
 impl Broker for Shard {
-    async fn read(&self, from: Position) -> Result<Found, TopicError> {
+    async fn read(&self, from: Position) -> Result<ReadRecords, TopicError> {
         client::read(&self.node(), from).await
     }
 
@@ -77,7 +77,7 @@ impl Broker for Shard {
     }
 }
 
-struct Shared {
+struct KeepersShared {
     wire: Rc<Wire>,
     /// By node, with the process that has it.
     keepers: RefCell<BTreeMap<usize, (Shard, Handle<Shard>)>>,
@@ -90,7 +90,7 @@ struct Shared {
     pause_ms: u64,
 }
 
-impl Shared {
+impl KeepersShared {
     fn keeper_of(&self, node: usize) -> Option<Handle<Shard>> {
         let member = self.wire.cluster.serving(node)?;
         let shard = Shard {
@@ -172,12 +172,12 @@ impl Shared {
     }
 }
 
-pub(crate) struct Registries(Rc<Shared>);
+pub(crate) struct Registries(Rc<KeepersShared>);
 
 impl Registries {
     /// The first registration creates the topic. Its cleaner is then kept busy.
     pub(crate) fn start(stage: &mut Stage, pause_ms: u64) -> Result<Self, String> {
-        let shared = Rc::new(Shared {
+        let shared = Rc::new(KeepersShared {
             wire: Rc::clone(&stage.wire),
             keepers: RefCell::default(),
             told: RefCell::default(),

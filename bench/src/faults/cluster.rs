@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use super::{
-    Options,
+    FaultOptions,
     cases::Case,
     network::{NODES, Network, address},
     producer::RECORD_BYTES,
@@ -82,7 +82,7 @@ impl Broker {
     }
 
     /// Seconds of load before the fault.
-    pub(super) fn warm_up(&self, options: &Options) -> u64 {
+    pub(super) fn warm_up(&self, options: &FaultOptions) -> u64 {
         match self {
             Self::Millrace { .. } => options.warm_up,
             Self::Kafka { .. } => options.kafka_warm_up.unwrap_or(options.warm_up),
@@ -90,7 +90,7 @@ impl Broker {
     }
 
     /// The settings of its nodes that the options give.
-    fn settings<'a>(&self, options: &'a Options) -> impl Iterator<Item = &'a str> {
+    fn settings<'a>(&self, options: &'a FaultOptions) -> impl Iterator<Item = &'a str> {
         let majority = matches!(
             self,
             Self::Millrace {
@@ -107,7 +107,7 @@ impl Broker {
     }
 
     /// Version and settings, for reports.
-    pub(super) fn describe(&self, options: &Options) -> String {
+    pub(super) fn describe(&self, options: &FaultOptions) -> String {
         let nodes = match self {
             Self::Millrace { version, .. } => {
                 let settings: String = self.settings(options).map(|s| format!(", `{s}`")).collect();
@@ -140,7 +140,7 @@ pub(super) struct Cluster {
 impl Cluster {
     /// Starts the nodes, without waiting until they are ready. Their logs go below `logs`.
     pub(super) fn start(
-        options: &Options,
+        options: &FaultOptions,
         broker: &Broker,
         network: &Network,
         logs: &Path,
@@ -194,7 +194,7 @@ impl Cluster {
     }
 
     /// Millrace refuses node traffic without TLS on other than loopback addresses.
-    fn millrace(&self, options: &Options, binary: &Path, id: u8, data: &Path) -> Outcome<Command> {
+    fn millrace(&self, options: &FaultOptions, binary: &Path, id: u8, data: &Path) -> Outcome<Command> {
         let (ca, node_id) = (self.ca(), id.to_string());
         host::run(
             Command::new(binary)
@@ -225,7 +225,7 @@ impl Cluster {
         Ok(command)
     }
 
-    fn kafka(&self, options: &Options, lib: &Path, id: u8, data: &Path) -> Outcome<Command> {
+    fn kafka(&self, options: &FaultOptions, lib: &Path, id: u8, data: &Path) -> Outcome<Command> {
         let ports = NODES.map(|id| kafka::Ports {
             host: address(id),
             clients: CLIENT_PORT,

@@ -38,7 +38,7 @@ use crate::{
 
 /// Options of `faults`.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct FaultOptions {
     /// Run only this case. May be repeated.
     #[arg(long = "case", value_enum, value_name = "NAME")]
     cases: Vec<Case>,
@@ -71,7 +71,7 @@ pub(crate) struct Options {
 ///
 /// # Errors
 /// The host lacks something, a case fails, or a signal arrives. The results so far are stored.
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &FaultOptions) -> Outcome<()> {
     host::check(!options.builds.no_kafka)?;
     let brokers = brokers(options)?;
     fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
@@ -100,7 +100,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
     }
 }
 
-fn brokers(options: &Options) -> Outcome<Vec<Broker>> {
+fn brokers(options: &FaultOptions) -> Outcome<Vec<Broker>> {
     if let Some(setting) = options.settings.iter().find(|setting| !setting.contains('=')) {
         return Err(format!("--set takes NAME=VALUE, not {setting:?}").into());
     }

@@ -4,7 +4,7 @@ use std::{fmt::Write, fs, path::Path};
 
 use serde::Serialize;
 
-use super::{Options, cases::Case, cluster::Broker, trial::Measured};
+use super::{FaultOptions, cases::Case, cluster::Broker, trial::Measured};
 use crate::{
     Outcome, compare,
     report::{
@@ -72,7 +72,7 @@ pub(super) struct Results {
 }
 
 impl Results {
-    pub(super) fn new(options: &Options, brokers: &[Broker]) -> Self {
+    pub(super) fn new(options: &FaultOptions, brokers: &[Broker]) -> Self {
         Self {
             rate: options.rate,
             warm_up_s: options.warm_up,

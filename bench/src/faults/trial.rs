@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use serde::Serialize;
 
 use super::{
-    Options, bulk,
+    FaultOptions, bulk,
     cases::{Case, Fault},
     cluster::{Broker, Cluster},
     network::Network,
@@ -48,7 +48,7 @@ pub(super) struct Measured {
 }
 
 /// Runs a case on a new cluster, and removes the cluster.
-pub(super) fn run(options: &Options, broker: &Broker, case: Case, interrupt: &Interrupt) -> Outcome<Measured> {
+pub(super) fn run(options: &FaultOptions, broker: &Broker, case: Case, interrupt: &Interrupt) -> Outcome<Measured> {
     let logs = options
         .dir
         .join("logs")
@@ -65,7 +65,7 @@ pub(super) fn run(options: &Options, broker: &Broker, case: Case, interrupt: &In
 }
 
 struct Trial<'a> {
-    options: &'a Options,
+    options: &'a FaultOptions,
     interrupt: &'a Interrupt,
     network: &'a Network,
     cluster: Cluster,

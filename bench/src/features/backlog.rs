@@ -14,7 +14,7 @@ use millrace_records::fetched;
 
 use super::{
     Common, Subject,
-    client::{Partition, Producer},
+    client::{LedPartition, Producer},
     plain_clients,
 };
 use crate::Outcome;
@@ -27,12 +27,12 @@ const HANDLING: Duration = Duration::from_millis(1);
 /// Options of `backlog`.
 #[derive(clap::Args)]
 #[command(mut_arg("seconds", |seconds| seconds.default_value("10")))]
-pub(crate) struct Options {
+pub(crate) struct BacklogOptions {
     #[command(flatten)]
     common: Common,
 }
 
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &BacklogOptions) -> Outcome<()> {
     let common = &options.common;
     super::run(common, "backlog", |subject| {
         for batch_records in (0..common.rounds).flat_map(|_| [16, 950]) {
@@ -45,7 +45,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
 
 fn measure(subject: &Subject, batch_records: u32, time: Duration) -> Outcome<f64> {
     let topic = subject.create_topic(PARTITIONS)?;
-    for partition in Partition::all(&subject.broker.address, &topic)? {
+    for partition in LedPartition::all(&subject.broker.address, &topic)? {
         let mut producer = Producer::of_values(&partition, batch_records, RECORD_BYTES)?;
         producer.send(0..2 * time.div_duration_f64(HANDLING) as u32)?;
         producer.flush()?;

@@ -113,13 +113,13 @@ fn alter(address: &str, resource_type: i8, resource: &str, name: &str, value: Op
 }
 
 /// A partition and the address of its leader.
-pub(super) struct Partition {
+pub(super) struct LedPartition {
     pub topic: ByteString,
     pub index: i32,
     pub leader: String,
 }
 
-impl Partition {
+impl LedPartition {
     /// All partitions of a topic.
     pub(super) fn all(address: &str, topic: &ByteString) -> Outcome<Vec<Self>> {
         let led = |(leader, indexes): (String, Vec<i32>)| {
@@ -181,14 +181,14 @@ pub(super) fn coordinator(stream: &mut TcpStream, id: &ByteString) -> Outcome<(i
 
 /// An idempotent or transactional producer of one partition.
 pub(super) struct Producer<'a> {
-    partition: &'a Partition,
+    partition: &'a LedPartition,
     client: millrace_client::Producer,
 }
 
 impl<'a> Producer<'a> {
     /// Its batches have up to `batch_records`. With a transactional id, a transaction is always open.
     pub(super) fn new(
-        partition: &'a Partition,
+        partition: &'a LedPartition,
         transactional_id: Option<ByteString>,
         batch_records: u32,
     ) -> Outcome<Self> {
@@ -196,12 +196,12 @@ impl<'a> Producer<'a> {
     }
 
     /// One for [`Self::send_value`], whose batches have about `batch_records` of this size.
-    pub(super) fn of_values(partition: &'a Partition, batch_records: u32, value_bytes: usize) -> Outcome<Self> {
+    pub(super) fn of_values(partition: &'a LedPartition, batch_records: u32, value_bytes: usize) -> Outcome<Self> {
         Self::connect(partition, None, batch_records, value_bytes)
     }
 
     fn connect(
-        partition: &'a Partition,
+        partition: &'a LedPartition,
         transactional_id: Option<ByteString>,
         batch_records: u32,
         value_bytes: usize,

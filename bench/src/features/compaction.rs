@@ -13,7 +13,7 @@ use millrace_records::fetched;
 
 use super::{
     Common, Subject,
-    client::{BROKER, PATIENCE, Partition, Producer, RECORD, TOPIC, set},
+    client::{BROKER, LedPartition, PATIENCE, Producer, RECORD, TOPIC, set},
 };
 use crate::{Outcome, process};
 
@@ -24,7 +24,7 @@ const BATCH: u32 = 128;
 
 /// Options of `compaction`.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct CompactionOptions {
     #[command(flatten)]
     common: Common,
     /// Keys; the partition takes 10 KB for each. A tenth as many are cleaned, too.
@@ -32,7 +32,7 @@ pub(crate) struct Options {
     keys: u32,
 }
 
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &CompactionOptions) -> Outcome<()> {
     let workload = options.common.workload();
     super::run(&options.common, "compaction", |subject| {
         set(&subject.broker.address, BROKER, "", "log.cleaner.backoff.ms", "20")?;
@@ -64,12 +64,12 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
 
 /// A partition whose records are all in closed segments, but for one.
 struct Filled<'a> {
-    partition: &'a Partition,
+    partition: &'a LedPartition,
     keys: u32,
 }
 
 impl<'a> Filled<'a> {
-    fn new(partition: &'a Partition, keys: u32) -> Outcome<Self> {
+    fn new(partition: &'a LedPartition, keys: u32) -> Outcome<Self> {
         let mut producer = Producer::new(partition, None, BATCH)?;
         // Each range begins a batch. The first of the last two is the last record that the pass removes.
         for range in (0..VERSIONS).map(|_| 0..keys).chain([keys..keys + 1, keys..keys + 1]) {
@@ -86,7 +86,7 @@ impl<'a> Filled<'a> {
     }
 
     fn start_cleaner(&self) -> Outcome<()> {
-        let Partition { leader, topic, .. } = self.partition;
+        let LedPartition { leader, topic, .. } = self.partition;
         set(leader, TOPIC, topic, "cleanup.policy", "compact")
     }
 

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::{
     Common, Subject,
-    client::{BROKER, PATIENCE, Partition, Producer, RECORD, TOPIC, create_topics, set, unset},
+    client::{BROKER, LedPartition, PATIENCE, Producer, RECORD, TOPIC, create_topics, set, unset},
     groups::coordinators::Coordinators,
     ms,
 };
@@ -43,7 +43,7 @@ const PAGES: [(&str, &[&str]); 6] = [
 
 /// Options of `console`.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct ConsoleOptions {
     #[command(flatten)]
     common: Common,
     /// Topics, with one partition and one consumer group each.
@@ -70,7 +70,7 @@ pub(crate) struct Options {
     refresh_ms: u64,
 }
 
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &ConsoleOptions) -> Outcome<()> {
     let entrant = entrants::millrace(&options.common.choice, &SETTINGS)?;
     let workload = Workload {
         rate: options.rate,
@@ -156,7 +156,7 @@ fn fill(subject: &Subject, megabytes: u32) -> Outcome<ByteString> {
     let (address, topic) = (&subject.broker.address, subject.create_topic(1)?);
     let segment_bytes = (u64::from(megabytes) * 100_000).clamp(1 << 20, 1 << 30);
     set(address, TOPIC, &topic, "segment.bytes", &segment_bytes.to_string())?;
-    for partition in Partition::all(address, &topic)? {
+    for partition in LedPartition::all(address, &topic)? {
         let mut producer = Producer::new(&partition, None, 128)?;
         producer.send(0..megabytes * (1_000_000 / RECORD as u32))?;
         producer.flush()?;

@@ -97,9 +97,9 @@ impl Subject {
     }
 
     /// Runs `work` on a new topic of one partition, and deletes the topic.
-    fn with_partition<T>(&self, work: impl FnOnce(&client::Partition) -> Outcome<T>) -> Outcome<T> {
+    fn with_partition<T>(&self, work: impl FnOnce(&client::LedPartition) -> Outcome<T>) -> Outcome<T> {
         let topic = self.create_topic(1)?;
-        let partition = client::Partition::all(&self.broker.address, &topic)?.pop();
+        let partition = client::LedPartition::all(&self.broker.address, &topic)?.pop();
         let result = work(&partition.ok_or("a new topic has no partition")?)?;
         self.delete_topic(&topic)?;
         Ok(result)

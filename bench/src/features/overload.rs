@@ -13,7 +13,7 @@ use millrace_client::requests::wire;
 
 use super::{
     Column, Common, Subject,
-    client::Partition,
+    client::LedPartition,
     ms,
     plain_clients::{self as clients, Served, join},
     quota::Quota,
@@ -44,7 +44,7 @@ const EVENTS: [(&str, &str); 3] = [
 /// Options of `overload`.
 #[derive(clap::Args)]
 #[command(mut_arg("seconds", |seconds| seconds.default_value("10")))]
-pub(crate) struct Options {
+pub(crate) struct OverloadOptions {
     #[command(flatten)]
     common: Common,
     /// Offered loads, in percent of each target's own capacity.
@@ -72,12 +72,12 @@ struct Measured {
     producers: Served,
 }
 
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &OverloadOptions) -> Outcome<()> {
     super::run(&options.common, "overload", |subject| measure(options, subject))?;
     draw(&options.common.dir, &options.loads)
 }
 
-fn measure(options: &Options, subject: &mut Subject) -> Outcome<()> {
+fn measure(options: &OverloadOptions, subject: &mut Subject) -> Outcome<()> {
     let nodes = i32::from(options.common.choice.nodes());
     let partitions = nodes * i32::from(options.partitions);
     let topics = Topics {
@@ -136,7 +136,7 @@ fn figure(load: u32, name: &str) -> String {
 /// Runs so many `producers` for each leader, each with a request at every `interval`.
 fn offer(address: &str, topics: &Topics, producers: u32, interval: Duration, time: Duration) -> Outcome<Measured> {
     let leaders = wire::leaders(address, &topics.heavy)?;
-    let light = Partition::all(address, &topics.light)?;
+    let light = LedPartition::all(address, &topics.light)?;
     let began = Instant::now();
     let measured = &(began + RAMP..began + RAMP + time);
     thread::scope(|scope| {

@@ -16,7 +16,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::{
     Outcome,
-    features::client::Partition,
+    features::client::LedPartition,
     payload::{self, Codec},
 };
 
@@ -125,14 +125,14 @@ fn repeat(
     Ok(served)
 }
 
-pub(super) fn produce_lightly(partition: &Partition, end: Instant) -> Outcome<Served> {
+pub(super) fn produce_lightly(partition: &LedPartition, end: Instant) -> Outcome<Served> {
     let request = small_batches(&partition.topic, &[partition.index])?;
     repeat(&partition.leader, request, end, |response, _| {
         Ok(acknowledged(response)? == 1)
     })
 }
 
-pub(super) fn consume_lightly(partition: &Partition, end: Instant) -> Outcome<Served> {
+pub(super) fn consume_lightly(partition: &LedPartition, end: Instant) -> Outcome<Served> {
     let fetch_at = |offset| wire::fetch(&partition.topic, &[(partition.index, offset)], 0);
     repeat(&partition.leader, fetch_at(0)?, end, |response, request| {
         let topics = wire::response::<FetchRequest>(response, wire::FETCH)?.responses;

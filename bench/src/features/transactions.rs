@@ -11,7 +11,7 @@ use millrace_records::fetched;
 
 use super::{
     Common, Subject,
-    client::{self, PATIENCE, Partition, Producer, RECORD},
+    client::{self, LedPartition, PATIENCE, Producer, RECORD},
     ms, unique_name,
 };
 use crate::Outcome;
@@ -25,7 +25,7 @@ const PRODUCERS: u32 = 32;
 
 /// Options of `transactions`.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct TransactionsOptions {
     #[command(flatten)]
     common: Common,
     /// Seconds of transactions after each start, so that a JVM has compiled the code that it runs.
@@ -36,7 +36,7 @@ pub(crate) struct Options {
     count: u32,
 }
 
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &TransactionsOptions) -> Outcome<()> {
     let time = options.common.time();
     super::run(&options.common, "transactions", |subject| {
         let warm = Instant::now() + Duration::from_secs(options.warm_up);
@@ -75,7 +75,7 @@ fn one_record_each(subject: &mut Subject, time: Duration) -> Outcome<()> {
 }
 
 /// Writes as fast as possible, and returns MB/s.
-fn stream(partition: &Partition, is_transactional: bool, time: Duration) -> Outcome<f64> {
+fn stream(partition: &LedPartition, is_transactional: bool, time: Duration) -> Outcome<f64> {
     let mut producer = Producer::new(partition, is_transactional.then(unique_name), BATCH)?;
     let (mut bytes, began) = (0, Instant::now());
     while began.elapsed() < time {
@@ -93,7 +93,7 @@ fn stream(partition: &Partition, is_transactional: bool, time: Duration) -> Outc
 }
 
 /// Reads a partition from its start up to the high watermark, and returns how long that took.
-fn read(partition: &Partition, is_committed: bool) -> Outcome<Duration> {
+fn read(partition: &LedPartition, is_committed: bool) -> Outcome<Duration> {
     let mut stream = wire::connect(&partition.leader)?;
     let (mut offset, began) = (0, Instant::now());
     while began.elapsed() < PATIENCE {
@@ -129,7 +129,7 @@ fn throughput(subject: &mut Subject, time: Duration) -> Outcome<()> {
 
 /// Runs producers of one record per transaction, which abort every second one, while `goes_on` says so
 /// for their number of transactions. Then reads the partition, and returns how long both took.
-fn side_by_side(partition: &Partition, goes_on: impl Fn(u32) -> bool + Sync) -> Outcome<Duration> {
+fn side_by_side(partition: &LedPartition, goes_on: impl Fn(u32) -> bool + Sync) -> Outcome<Duration> {
     let producers = (0..PRODUCERS).map(|_| Producer::new(partition, Some(unique_name()), BATCH));
     let (producers, began) = (producers.collect::<Outcome<Vec<_>>>()?, Instant::now());
     let work = |mut producer: Producer<'_>| {
@@ -159,7 +159,7 @@ fn ten_times(subject: &mut Subject, count: u32) -> Outcome<()> {
 fn failover(subject: &mut Subject) -> Outcome<()> {
     let (topic, id) = (subject.create_topic(6)?, unique_name());
     let (node, address) = client::coordinator(&mut wire::connect(&subject.broker.address)?, &id)?;
-    let partitions = Partition::all(&subject.broker.address, &topic)?;
+    let partitions = LedPartition::all(&subject.broker.address, &topic)?;
     let partition = (partitions.iter().find(|p| p.leader != address)).ok_or("one node leads all partitions")?;
     let (mut producer, is_over) = (
         Producer::new(partition, Some(id.clone()), BATCH)?,

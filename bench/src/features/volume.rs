@@ -64,7 +64,7 @@ const LOADS: [Bulk; 2] = [
 /// Options of `volume`.
 #[derive(clap::Args)]
 #[command(mut_arg("seconds", |seconds| seconds.default_value("15")))]
-pub(crate) struct Options {
+pub(crate) struct VolumeOptions {
     #[command(flatten)]
     common: Common,
     /// Each node's cap on written megabytes (10^6) per second.
@@ -79,12 +79,12 @@ pub(crate) struct Options {
 }
 
 struct Volume {
-    options: Options,
+    options: VolumeOptions,
     disk: Disk,
     interrupt: Interrupt,
 }
 
-pub(crate) fn run(mut options: Options) -> Outcome<()> {
+pub(crate) fn run(mut options: VolumeOptions) -> Outcome<()> {
     if !rustix::process::geteuid().is_root() {
         return Err("volume needs root, because it mounts a loop device and makes cgroups".into());
     }

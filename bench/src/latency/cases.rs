@@ -19,13 +19,13 @@ pub(super) enum Server {
     Millrace {
         /// One of [`LEVELS`].
         level: &'static str,
-        client: Client,
+        client: ClientPair,
     },
 }
 
 /// Who produces to Millrace, and how the consumer gets its records.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Client {
+pub(super) enum ClientPair {
     Pushed,
     Fetched,
     /// It always sleeps, also where the broker spins.
@@ -47,9 +47,9 @@ impl fmt::Display for Case {
             Server::Relay => ("relay", ""),
             Server::Nats => ("nats", ""),
             Server::Millrace { level, client } => match client {
-                Client::Pushed => (level, "/pushed"),
-                Client::Fetched => (level, "/fetched"),
-                Client::Librdkafka => (level, "/librdkafka"),
+                ClientPair::Pushed => (level, "/pushed"),
+                ClientPair::Fetched => (level, "/fetched"),
+                ClientPair::Librdkafka => (level, "/librdkafka"),
             },
         };
         let transport = match self.transport {
@@ -75,7 +75,7 @@ impl Case {
     }
 
     fn uses_librdkafka(self) -> bool {
-        matches!(self.server, Server::Millrace { client, .. } if client == Client::Librdkafka)
+        matches!(self.server, Server::Millrace { client, .. } if client == ClientPair::Librdkafka)
     }
 
     /// Whether its name has all the words of `filter`, which `/` separates.
@@ -99,11 +99,11 @@ fn all(has_nats: bool) -> Vec<Case> {
         for level in LEVELS {
             let millrace = |client| Server::Millrace { level, client };
             if cfg!(feature = "rdkafka") {
-                add(millrace(Client::Librdkafka), Transport::Tcp);
+                add(millrace(ClientPair::Librdkafka), Transport::Tcp);
             }
             for transport in [Transport::Tcp, Transport::UnixSocket, Transport::SharedMemory] {
-                add(millrace(Client::Fetched), transport);
-                add(millrace(Client::Pushed), transport);
+                add(millrace(ClientPair::Fetched), transport);
+                add(millrace(ClientPair::Pushed), transport);
             }
         }
         if has_nats && !spins {

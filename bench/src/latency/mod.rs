@@ -19,9 +19,9 @@ use millrace_client::Transport;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use self::{
-    cases::{Case, Client, LEVELS, Server},
+    cases::{Case, ClientPair, LEVELS, Server},
     results::Results,
-    timing::{Ends, Load, Timed},
+    timing::{CaseLoad, Ends, Timed},
 };
 use crate::{
     Outcome, load,
@@ -37,7 +37,7 @@ const WARM_UP_RATE: u64 = 60_000;
 
 /// Options of `latency`.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct LatencyOptions {
     /// Run only the cases with all of these words, as in memory/spinning. May be repeated.
     ///
     /// The words are flushed, written, memory, relay or nats; tcp, unix or ring; sleeping or spinning;
@@ -48,7 +48,7 @@ pub(crate) struct Options {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
     #[command(flatten)]
-    load: Load,
+    load: CaseLoad,
     /// Seconds of heavy load after each start of Millrace or NATS, so that its memory is in use.
     #[arg(long, default_value_t = 2)]
     warm_up: u64,
@@ -70,7 +70,7 @@ pub(crate) struct Options {
 ///
 /// # Errors
 /// A server does not start, or a case fails. The other cases are still measured and reported.
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &LatencyOptions) -> Outcome<()> {
     let mut cases = cases::select(&options.only, options.nats.is_some())?;
     let allowed = sched_getaffinity(None)?;
     let cores: Vec<usize> = (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect();
@@ -94,7 +94,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         }
         cases.reverse();
     }
-    let Load { rate, record_bytes, .. } = options.load;
+    let CaseLoad { rate, record_bytes, .. } = options.load;
     let title = format!("From producer to consumer: {record_bytes} bytes, {rate} records/s");
     print!("\n{}", rounds.results.tables(&title));
     rounds.results.store(&title, &options.dir)?;
@@ -109,7 +109,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
 }
 
 struct Rounds<'a> {
-    options: &'a Options,
+    options: &'a LatencyOptions,
     /// A spinning server takes the first, and a spinning client the last.
     cores: Vec<usize>,
     sockets: tempfile::TempDir,
@@ -235,16 +235,16 @@ fn one_partition() -> Workload {
 }
 
 /// Each level has a topic of its name.
-fn connect(case: Case, address: &str, load: Load) -> Outcome<Ends> {
+fn connect(case: Case, address: &str, load: CaseLoad) -> Outcome<Ends> {
     match case.server {
         Server::Relay => relay::connect(address, load.record_bytes as usize, case.spins),
         Server::Nats => jetstream::connect(address, TOPIC),
         #[cfg(feature = "rdkafka")]
         Server::Millrace {
             level,
-            client: Client::Librdkafka,
+            client: ClientPair::Librdkafka,
         } => librdkafka::connect(address, level),
-        Server::Millrace { level, client } => own::connect(address, level, case, client == Client::Pushed),
+        Server::Millrace { level, client } => own::connect(address, level, case, client == ClientPair::Pushed),
     }
 }
 

@@ -23,7 +23,7 @@ const READ: usize = 64 << 10;
 
 /// Options of `relay-server`.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct RelayOptions {
     /// Listen on a Unix socket instead of TCP.
     #[arg(long)]
     unix: bool,
@@ -36,7 +36,7 @@ pub(crate) struct Options {
 ///
 /// # Errors
 /// A socket fails, or the core is not available.
-pub(crate) fn serve(options: &Options) -> Outcome<()> {
+pub(crate) fn serve(options: &RelayOptions) -> Outcome<()> {
     let (listener, address): (Socket, _) = if options.unix {
         // A name in the abstract namespace leaves no file behind.
         let name = format!("millrace-bench-relay-{}", std::process::id());

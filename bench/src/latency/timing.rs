@@ -58,7 +58,7 @@ pub(super) type Ends = (Box<dyn Sender>, Box<dyn Receiver>);
 
 /// The load of every case.
 #[derive(Clone, Copy, clap::Args)]
-pub(super) struct Load {
+pub(super) struct CaseLoad {
     /// Records per second.
     #[arg(long, default_value_t = 5000, value_parser = clap::value_parser!(u64).range(10..=1_000_000))]
     pub rate: u64,
@@ -88,7 +88,7 @@ struct Schedule {
 }
 
 impl Schedule {
-    fn new(load: Load) -> Self {
+    fn new(load: CaseLoad) -> Self {
         let step = 1_000_000_000 / load.rate;
         let first_measured = WARM_UP_NS / step;
         Self {
@@ -173,7 +173,7 @@ impl Receiving<'_> {
 ///
 /// # Errors
 /// The producer or the consumer fails, or a record is lost.
-pub(super) fn measure((mut sender, mut receiver): Ends, load: Load, spins: bool) -> Outcome<Timed> {
+pub(super) fn measure((mut sender, mut receiver): Ends, load: CaseLoad, spins: bool) -> Outcome<Timed> {
     let value = vec![0; load.record_bytes as usize];
     probe(&mut *sender, &mut *receiver, &value)?;
     let latency = Histogram::new_with_bounds(1, 60_000_000_000, 3)?;
@@ -293,7 +293,7 @@ mod tests {
 
     fn run(pause: Option<Duration>, spins: bool) -> Outcome<Timed> {
         let (to, from) = mpsc::channel();
-        let load = Load {
+        let load = CaseLoad {
             rate: 1000,
             record_bytes: 8,
             millis: 100,

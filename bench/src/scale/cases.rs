@@ -11,8 +11,8 @@ use millrace_client::requests::wire;
 use serde::Serialize;
 
 use super::{
-    Options,
-    clients::{Client, Job, PATIENCE, PAUSE, RECORD_BYTES, TOPIC, Work},
+    ScaleOptions,
+    clients::{Job, PATIENCE, PAUSE, RECORD_BYTES, StockClient, TOPIC, Work},
     counters::{Counts, Meter},
     results::{Place, Results},
 };
@@ -79,8 +79,8 @@ impl Case {
 
 /// One case, with one build and number of shards, in one round.
 pub(super) struct Trial<'a> {
-    pub options: &'a Options,
-    pub clients: &'a [Client],
+    pub options: &'a ScaleOptions,
+    pub clients: &'a [StockClient],
     pub results: &'a mut Results,
     pub place: Place,
     /// The most shards that this case is run with.
@@ -120,7 +120,7 @@ impl Trial<'_> {
     }
 
     /// Has a client do a job, whose figures come next. Returns the counts and the number of records.
-    fn job(&mut self, client: &Client, job: Job, broker: &Broker, size: (i32, u64)) -> Outcome<(Counts, f64)> {
+    fn job(&mut self, client: &StockClient, job: Job, broker: &Broker, size: (i32, u64)) -> Outcome<(Counts, f64)> {
         self.place.client = client.name();
         let work = Work {
             address: &broker.address,
@@ -263,7 +263,7 @@ impl Trial<'_> {
         let (broker, measured) = (running.broker(Protocol::Kafka), self.bulk_records());
         wire::create_topic(&broker.address, TOPIC, BACKLOG_PARTITIONS, 1, &[])?;
         self.job(
-            &Client::Librdkafka,
+            &StockClient::Librdkafka,
             Job::Produce,
             &broker,
             (BACKLOG_PARTITIONS, measured),

@@ -57,7 +57,7 @@ pub(super) enum Job {
 }
 
 /// The stock Kafka client that produces and consumes in a case.
-pub(super) enum Client {
+pub(super) enum StockClient {
     Librdkafka,
     /// Kafka's own client: the folder of its jars, and that of our compiled class and its log.
     Java {
@@ -66,7 +66,7 @@ pub(super) enum Client {
     },
 }
 
-impl Client {
+impl StockClient {
     /// Compiles the Java program into `folder`.
     pub(super) fn java(jars: &Path, folder: PathBuf) -> Outcome<Self> {
         let files = fs::read_dir(jars).map_err(|e| format!("{}: {e}", jars.display()))?;

@@ -12,7 +12,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 
 use super::{
     cases::{NODES, RATE, Trial},
-    clients::{Client, PATIENCE, RECORD_BYTES, TOPIC},
+    clients::{PATIENCE, RECORD_BYTES, StockClient, TOPIC},
 };
 use crate::{
     Outcome, compare,
@@ -44,7 +44,7 @@ struct Replica {
 
 /// The output of `millrace topic describe`.
 #[derive(Deserialize)]
-struct Topic {
+struct DescribedTopic {
     partitions: Vec<Led>,
 }
 
@@ -81,7 +81,7 @@ impl Trial<'_> {
     pub(super) fn leaders(&mut self, broker: &Broker) -> Outcome<()> {
         let partitions = NODES * self.place.shards * LEADERS_PER_CORE;
         wire::create_topic(&broker.address, TOPIC, partitions.try_into()?, NODES as i16, &[])?;
-        let topic: Topic = self.json(broker, &["topic", "describe", TOPIC])?;
+        let topic: DescribedTopic = self.json(broker, &["topic", "describe", TOPIC])?;
         let leaders: BTreeMap<_, _> = topic.partitions.iter().map(|p| (p.partition, p.leader)).collect();
         let led = |core: &Core| {
             let replicas = core.partitions.iter().filter(|replica| replica.topic == TOPIC);
@@ -103,7 +103,7 @@ impl Trial<'_> {
     }
 
     pub(super) fn neighbour(&mut self, broker: &Broker) -> Outcome<()> {
-        self.place.client = Client::Librdkafka.name();
+        self.place.client = StockClient::Librdkafka.name();
         for topic in [QUIET, BULK] {
             wire::create_topic(&broker.address, topic, 1, 1, &[])?;
             // Shard 0 has the coordinators' work besides.
@@ -214,7 +214,7 @@ impl Trial<'_> {
         self.add(RATE, full.mb_per_s);
         self.add("CPU seconds per GB", full.cpu_per_gb());
         let (steady, _) = compare::one(broker, &steady, &variant, 1)?;
-        self.place.client = Client::Librdkafka.name();
+        self.place.client = StockClient::Librdkafka.name();
         if let Some(reason) = &steady.invalid {
             self.note(&format!("a latency is not reliable: {reason}"));
         }

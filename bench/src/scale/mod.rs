@@ -16,7 +16,7 @@ use clap::{ValueEnum, builder::RangedU64ValueParser, value_parser};
 
 use self::{
     cases::{Case, Trial},
-    clients::Client,
+    clients::StockClient,
     results::{Place, Results},
 };
 use crate::{
@@ -32,7 +32,7 @@ const MEMORY_BYTES_MIN: u64 = 1 << 30;
 
 /// Options of `scale`.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct ScaleOptions {
     /// Run only this case. May be repeated.
     #[arg(long = "case", value_enum, value_name = "NAME", value_delimiter = ',')]
     cases: Vec<Case>,
@@ -78,7 +78,7 @@ pub(crate) struct Options {
     warm_up: u64,
 }
 
-impl Options {
+impl ScaleOptions {
     /// The numbers of shards of a case, in ascending order. Notes what the host's cores do not allow.
     fn shards_of(&self, case: Case, notes: &mut BTreeSet<String>) -> Vec<usize> {
         let wanted = match case {
@@ -125,7 +125,7 @@ impl Options {
 ///
 /// # Errors
 /// A binary or the Java client is missing, or a case fails. The other cases are still measured.
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &ScaleOptions) -> Outcome<()> {
     fs::create_dir_all(&options.dir).map_err(|e| format!("{}: {e}", options.dir.display()))?;
     let mut builds = vec![("Millrace", target::millrace(options.millrace.as_deref())?)];
     builds.extend(options.baseline.clone().map(|binary| ("baseline", binary)));
@@ -137,9 +137,9 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         let binary = binary.display();
         results.circumstances.push(format!("{name}: {version}, {binary}"));
     }
-    let mut clients = vec![Client::Librdkafka];
+    let mut clients = vec![StockClient::Librdkafka];
     match &options.java {
-        Some(jars) => clients.push(Client::java(jars, options.dir.join("java"))?),
+        Some(jars) => clients.push(StockClient::java(jars, options.dir.join("java"))?),
         None => drop((results.notes).insert("The Java client is left out; --java names its jars".into())),
     }
     let cases = Case::value_variants().iter().copied();
@@ -189,7 +189,7 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
 }
 
 /// Writes the results so far, so that an interrupted run leaves them.
-fn store(options: &Options, results: &Results) -> Outcome<()> {
+fn store(options: &ScaleOptions, results: &Results) -> Outcome<()> {
     fs::write(options.dir.join("scale.json"), serde_json::to_vec_pretty(results)?)?;
     Ok(fs::write(options.dir.join("scale.md"), results.to_string())?)
 }

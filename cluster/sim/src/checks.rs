@@ -3,7 +3,7 @@
 use millrace_cluster::metadata::PartitionImage;
 use millrace_engine::Offset;
 
-use super::{Bug, KEY, MIN_INSYNC, TOPIC, Waiting, World, node::Node};
+use super::{Bug, KEY, MIN_INSYNC, TOPIC, UnacknowledgedProduce, World, node::Node};
 
 impl World {
     /// A producer sends a record to a node that leads or believes that it does.
@@ -23,7 +23,7 @@ impl World {
             return;
         }
         self.next_value += 1;
-        let waiting = Waiting {
+        let waiting = UnacknowledgedProduce {
             node,
             epoch: n.epoch(),
             offset: n.log_end(),

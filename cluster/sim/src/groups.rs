@@ -25,7 +25,7 @@ pub(super) const MEMBER_SESSION_MS: i32 = 200;
 
 /// What an entry of the log says of groups.
 #[derive(Clone)]
-pub(super) struct Written {
+pub(super) struct GroupEntry {
     records: Vec<(Bytes, Option<Bytes>)>,
     /// For a commit: under which generation.
     commit: Option<i32>,
@@ -54,7 +54,7 @@ pub(super) struct Coordinating {
 pub(super) struct Groups {
     pub consumers: Vec<Consumer>,
     /// By the value that stands in the log for it.
-    written: BTreeMap<u64, Written>,
+    written: BTreeMap<u64, GroupEntry>,
     /// By partition: where the last acknowledged commit stands in the log.
     acknowledged: BTreeMap<i32, Offset>,
     pub next_id: u64,
@@ -192,7 +192,7 @@ impl World {
         violation.map_or(Ok(()), |v| Err(self.fail(v)))
     }
 
-    fn write(&mut self, node: usize, written: Written) -> Offset {
+    fn write(&mut self, node: usize, written: GroupEntry) -> Offset {
         let value = self.next_value;
         self.next_value += 1;
         self.groups.written.insert(value, written);
@@ -225,7 +225,7 @@ impl World {
                 None => return,
                 Some(Output::Persist { records, .. }) => {
                     let commit = None;
-                    let at = self.write(node, Written { records, commit });
+                    let at = self.write(node, GroupEntry { records, commit });
                     if let Some(coordinating) = &mut self.nodes[node].coordinating {
                         coordinating.persisting = Some(at);
                     }
@@ -258,7 +258,7 @@ impl World {
         self.groups.next_position += 1;
         let key = records::offset_key(GROUP, CONSUMED, partition);
         let value = records::offset_value(&committed(position, now));
-        let written = Written {
+        let written = GroupEntry {
             records: vec![(key, Some(value))],
             commit: Some(generation),
         };

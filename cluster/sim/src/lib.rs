@@ -101,7 +101,7 @@ pub enum Bug {
 
 /// Counts of what happened in a history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Outcome {
+pub struct HistoryCounts {
     /// Records acknowledged.
     pub acknowledged: usize,
     /// Leaderships.
@@ -121,7 +121,7 @@ pub struct Outcome {
 }
 
 /// A produce request that waits for its acknowledgement.
-struct Waiting {
+struct UnacknowledgedProduce {
     node: usize,
     epoch: LeaderEpoch,
     offset: Offset,
@@ -145,7 +145,7 @@ struct World {
     links: BTreeMap<(usize, usize), Queue>,
     /// Messages of broken connections that the receiver has yet to read: from, to, messages.
     unread: Vec<(usize, usize, Queue)>,
-    waiting: Vec<Waiting>,
+    waiting: Vec<UnacknowledgedProduce>,
     /// Deletions that wait for their acknowledgement: leader, leader epoch, new log start offset.
     deleting: Vec<(usize, LeaderEpoch, Offset)>,
     /// The deletion of all records below it was acknowledged.
@@ -163,7 +163,7 @@ struct World {
     faults: bool,
     /// Whether `commit.quorum` is `majority`; `None` if it never is.
     at_majority: Option<bool>,
-    outcome: Outcome,
+    outcome: HistoryCounts,
     logger: Option<Logger>,
 }
 
@@ -171,7 +171,7 @@ struct World {
 ///
 /// # Errors
 /// The check that failed, with the time and the state of all nodes.
-pub fn run(seed: u64, bug: Bug) -> Result<Outcome, String> {
+pub fn run(seed: u64, bug: Bug) -> Result<HistoryCounts, String> {
     World::new(seed, bug, None).run()
 }
 
@@ -179,13 +179,13 @@ pub fn run(seed: u64, bug: Bug) -> Result<Outcome, String> {
 ///
 /// # Errors
 /// As [`run`].
-pub fn explain(seed: u64, bug: Bug, log: impl FnMut(String) + 'static) -> Result<Outcome, String> {
+pub fn explain(seed: u64, bug: Bug, log: impl FnMut(String) + 'static) -> Result<HistoryCounts, String> {
     World::new(seed, bug, Some(Box::new(log))).run()
 }
 
 impl World {
     /// 1.5 s with faults, then 2.5 s without, in which all nodes recover.
-    fn run(mut self) -> Result<Outcome, String> {
+    fn run(mut self) -> Result<HistoryCounts, String> {
         for _ in 0..1_500 {
             self.step()?;
         }
@@ -260,7 +260,7 @@ impl World {
             producers: Producers::new(2),
             faults: true,
             at_majority,
-            outcome: Outcome::default(),
+            outcome: HistoryCounts::default(),
             logger,
         };
         world.commit(image);

@@ -11,7 +11,7 @@ use millrace_engine::{
 use super::{GAP_GRACE_MS, LAG_MS, groups::Coordinating};
 use millrace_cluster::{
     metadata::{NodeId, PartitionImage},
-    replica::{Answer, CommitRule, Replica, Request, Timing, follower::Log},
+    replica::{Answer, CommitRule, Replica, Request, Timing, follower::FollowerLog},
 };
 
 /// xorshift64*.
@@ -157,8 +157,8 @@ impl Node {
         self.log.push(entry);
     }
 
-    pub(super) fn look(&self) -> Log<'_> {
-        Log {
+    pub(super) fn look(&self) -> FollowerLog<'_> {
+        FollowerLog {
             log_start: Offset(0),
             log_end: self.log_end(),
             durable_end: self.durable_end(),
@@ -167,8 +167,8 @@ impl Node {
     }
 
     /// Has the replica decide something by its log.
-    pub(super) fn decide<T>(&mut self, decide: impl FnOnce(&mut Replica, Log<'_>) -> T) -> T {
-        let log = Log {
+    pub(super) fn decide<T>(&mut self, decide: impl FnOnce(&mut Replica, FollowerLog<'_>) -> T) -> T {
+        let log = FollowerLog {
             log_start: Offset(0),
             log_end: self.log_end(),
             durable_end: self.durable_end(),

@@ -38,7 +38,7 @@ enum Reply {
 }
 
 #[derive(Clone, Copy)]
-enum State {
+enum BatchState {
     /// On its way; reaches the broker at this time.
     Sent(i64),
     Appended(Offset, LeaderEpoch),
@@ -67,7 +67,7 @@ struct Producer {
     /// It has no new messages until the brokers have forgotten it.
     idles: bool,
     broker: usize,
-    calls: VecDeque<(u64, State)>,
+    calls: VecDeque<(u64, BatchState)>,
     /// Time of the broker's last answer.
     heard: i64,
     waits_until: i64,
@@ -218,13 +218,13 @@ impl World {
         }
         for call in 0..self.producers.all[producer].calls.len() {
             let (value, mut state) = self.producers.all[producer].calls[call];
-            if let State::Sent(at) = state {
+            if let BatchState::Sent(at) = state {
                 if at > now {
                     break;
                 }
                 state = self.serve(node, value);
             }
-            if let State::Appended(offset, epoch) = state
+            if let BatchState::Appended(offset, epoch) = state
                 && let Some(reply) = self.reply(node, offset, epoch)
             {
                 state = self.answer_at(reply);
@@ -233,12 +233,12 @@ impl World {
         }
     }
 
-    fn answer_at(&mut self, reply: Reply) -> State {
-        State::Answered(self.now + 1 + self.rng.below(5) as i64, reply)
+    fn answer_at(&mut self, reply: Reply) -> BatchState {
+        BatchState::Answered(self.now + 1 + self.rng.below(5) as i64, reply)
     }
 
     /// A broker handles a batch.
-    fn serve(&mut self, node: usize, value: u64) -> State {
+    fn serve(&mut self, node: usize, value: u64) -> BatchState {
         let (now, bug) = (self.now, self.bug);
         let sent = self.producers.sent[&value];
         let n = &mut self.nodes[node];
@@ -264,19 +264,19 @@ impl World {
             Ok(SequenceCheck::New) => {
                 n.append((epoch, value));
                 self.note_producers(node, end);
-                State::Appended(end, epoch)
+                BatchState::Appended(end, epoch)
             }
             Ok(SequenceCheck::Duplicate { base_offset, .. }) => {
                 self.outcome.duplicates += 1;
-                State::Appended(base_offset, epoch)
+                BatchState::Appended(base_offset, epoch)
             }
             Err(AppendError::ProducerFenced { .. }) => self.answer_at(Reply::Fenced),
             Err(_) => self.answer_at(Reply::Gap),
         };
         self.log(|_| {
             let is = match state {
-                State::Appended(offset, _) if offset < end => format!("is there at {offset}"),
-                State::Appended(offset, _) => format!("is appended at {offset}"),
+                BatchState::Appended(offset, _) if offset < end => format!("is there at {offset}"),
+                BatchState::Appended(offset, _) => format!("is appended at {offset}"),
                 _ => "is refused".into(),
             };
             let Numbered {
@@ -305,7 +305,7 @@ impl World {
 
     fn take_answers(&mut self, producer: usize) -> Result<(), String> {
         let now = self.now;
-        while let Some((value, State::Answered(at, reply))) = self.producers.all[producer].calls.front().copied() {
+        while let Some((value, BatchState::Answered(at, reply))) = self.producers.all[producer].calls.front().copied() {
             if at > now {
                 break;
             }
@@ -453,11 +453,11 @@ impl World {
                 p.heard = now;
             }
             let last = p.calls.iter().rev().find_map(|(_, s)| match s {
-                State::Sent(at) => Some(*at),
+                BatchState::Sent(at) => Some(*at),
                 _ => None,
             });
             let at = (now + 1 + self.rng.below(if faults { 10 } else { 2 }) as i64).max(last.unwrap_or(0));
-            p.calls.push_back((value, State::Sent(at)));
+            p.calls.push_back((value, BatchState::Sent(at)));
         }
     }
 
@@ -465,7 +465,7 @@ impl World {
     fn leave(&mut self, producer: usize) {
         let p = &mut self.producers.all[producer];
         for (value, state) in std::mem::take(&mut p.calls) {
-            if let State::Sent(at) = state {
+            if let BatchState::Sent(at) = state {
                 self.producers.strays.push((at, p.broker, value));
             }
         }

@@ -3,10 +3,10 @@
 
 use std::thread;
 
-use millrace_sim::{Bug, MAJORITY_SEEDS, Outcome, run};
+use millrace_sim::{Bug, HistoryCounts, MAJORITY_SEEDS, run};
 
 /// Runs these seeds, on all cores.
-fn histories(seeds: impl Iterator<Item = u64> + Clone + Sync) -> Vec<Outcome> {
+fn histories(seeds: impl Iterator<Item = u64> + Clone + Sync) -> Vec<HistoryCounts> {
     let threads = thread::available_parallelism().map_or(1, |cores| cores.get());
     let run_from = |first: usize| {
         let run_seed = |seed| {
@@ -53,7 +53,7 @@ fn nothing_acknowledged_is_lost_in_any_history() {
 #[test]
 fn nothing_acknowledged_at_a_majority_is_lost_in_any_history() {
     let outcomes = histories((MAJORITY_SEEDS..).step_by(2).take(1_000));
-    let sum = |count: fn(&Outcome) -> usize| outcomes.iter().map(count).sum::<usize>();
+    let sum = |count: fn(&HistoryCounts) -> usize| outcomes.iter().map(count).sum::<usize>();
     assert!(sum(|one| one.acknowledged) > 250_000 && sum(|one| one.elections) > 4_000);
 }
 

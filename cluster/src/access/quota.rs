@@ -96,7 +96,7 @@ impl QuotaKey {
 }
 
 /// The quota that applies to a client.
-pub(crate) struct Found {
+pub(crate) struct AppliedQuota {
     /// Its position in the order of precedence.
     rank: usize,
     /// Whom it was set for, which may be a default.
@@ -149,13 +149,13 @@ impl Quotas {
             .map(|found| (found.sharing, found.limit))
     }
 
-    pub(crate) fn closest_for_names(&self, key: QuotaKey, names: &[&str], client_id: &str) -> Option<Found> {
+    pub(crate) fn closest_for_names(&self, key: QuotaKey, names: &[&str], client_id: &str) -> Option<AppliedQuota> {
         let found = names.iter().filter_map(|user| self.closest(key, user, client_id));
         found.min_by_key(|found| found.rank)
     }
 
     /// The most specific quota of one name.
-    fn closest(&self, key: QuotaKey, user: &str, client_id: &str) -> Option<Found> {
+    fn closest(&self, key: QuotaKey, user: &str, client_id: &str) -> Option<AppliedQuota> {
         let names = |name: &str| [Some(QuotaName::Is(name.to_owned())), Some(QuotaName::Default)];
         let [own, any] = names(user);
         let [client, any_client] = names(client_id);
@@ -181,7 +181,7 @@ impl Quotas {
                 client_id: of_client.as_ref().and(client.clone()),
                 ip: None,
             };
-            Some(Found {
+            Some(AppliedQuota {
                 rank,
                 entity,
                 sharing,

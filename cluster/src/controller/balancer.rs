@@ -20,7 +20,7 @@ use super::{
 use crate::{
     metadata::{Image, MetadataRecord, NodeId, NodeState, PartitionImage, TopicImage},
     planner::{
-        Move, Obstacle, Partition, Plan, Refusal, Usage, Window,
+        Move, Obstacle, Plan, PlannedPartition, RefusedMove, Usage, Window,
         placement::{self, Place},
     },
 };
@@ -64,7 +64,7 @@ pub enum Hindrance {
     #[error("the disk of node {node} has filled up, so the moves to it are cancelled")]
     Full { node: NodeId },
     #[error("a replica of node {} cannot be replaced: {}", .0.node, .0)]
-    Refused(Refusal),
+    Refused(RefusedMove),
     #[error("the move of {partition} has run for over an hour, and balancing waits for it")]
     Slow { partition: String },
     #[error(
@@ -167,10 +167,10 @@ impl Balancer {
         Plan::new(places.to_vec(), topics.collect(), &self.usage)
     }
 
-    fn partitions(&self, topic: &TopicImage, left: &Departures) -> Vec<Partition> {
+    fn partitions(&self, topic: &TopicImage, left: &Departures) -> Vec<PlannedPartition> {
         let partitions = topic.enumerate().map(|(_, index, state)| {
             let left = left.get(&topic.key(index));
-            let mut partition = Partition::on(reassign::settled(state));
+            let mut partition = PlannedPartition::on(reassign::settled(state));
             partition.target = reassign::target(state);
             partition.is_offline = self.image.serving_leader((topic, index, state)).is_none();
             partition.avoided = left.into_iter().flat_map(BTreeMap::keys).copied().collect();

@@ -11,7 +11,7 @@
 use millrace_engine::LeaderEpoch;
 use uuid::Uuid;
 
-use super::{ControllerError, leadership::Change, size, slow_disks, unproven};
+use super::{ControllerError, leadership::PartitionChange, size, slow_disks, unproven};
 use crate::{
     metadata::{
         Image, MetadataRecord, NodeId, NodeState, PartitionImage, PartitionOf, Registration, TopicImage, rows, unclean,
@@ -174,7 +174,7 @@ pub fn lead_anew(image: &Image, node: NodeId, topic: Uuid, index: u32) -> Vec<Me
     let Some((topic, partition)) = image.find(&topic, index).filter(|(_, p)| p.leader == Some(node)) else {
         return Vec::new();
     };
-    let mut change = Change::of(image, (topic, index, partition), |n| image.is_active(n));
+    let mut change = PartitionChange::of(image, (topic, index, partition), |n| image.is_active(n));
     change.lead(node);
     record(topic, index, partition, change.next).into_iter().collect()
 }
@@ -241,7 +241,7 @@ pub fn alter_isr<'a>(
         if !holds {
             continue;
         }
-        let mut change = Change::of(image, (topic, wish.partition, p), |n| image.is_active(n));
+        let mut change = PartitionChange::of(image, (topic, wish.partition, p), |n| image.is_active(n));
         let before = change.slack;
         change.set_isr(wish.isr.iter().map(|(n, _)| *n).collect());
         if let Some(slack) = new_slack {
@@ -341,7 +341,7 @@ pub(super) fn change_each<'a, A: Fn(NodeId) -> bool + Copy>(
     image: &'a Image,
     partitions: impl Iterator<Item = PartitionOf<'a>>,
     may_lead: A,
-    make: impl FnMut(&mut Change<'_, A>),
+    make: impl FnMut(&mut PartitionChange<'_, A>),
 ) -> Vec<MetadataRecord> {
     changes_of(image, partitions, may_lead, make).collect()
 }
@@ -350,10 +350,10 @@ pub(super) fn changes_of<'a, A: Fn(NodeId) -> bool + Copy>(
     image: &'a Image,
     partitions: impl Iterator<Item = PartitionOf<'a>>,
     may_lead: A,
-    mut make: impl FnMut(&mut Change<'_, A>),
+    mut make: impl FnMut(&mut PartitionChange<'_, A>),
 ) -> impl Iterator<Item = MetadataRecord> {
     partitions.filter_map(move |(topic, index, partition)| {
-        let mut change = Change::of(image, (topic, index, partition), may_lead);
+        let mut change = PartitionChange::of(image, (topic, index, partition), may_lead);
         make(&mut change);
         change.complete_reassignment();
         record(topic, index, partition, change.next)

@@ -5,7 +5,7 @@ use uuid::Uuid;
 
 use super::{
     brokers::{change_each, lead_anew, record},
-    leadership::Change,
+    leadership::PartitionChange,
 };
 use crate::metadata::{Image, MetadataRecord, NodeId, PartitionImage, PartitionOf, TopicImage};
 
@@ -79,7 +79,7 @@ pub fn give_up(image: &Image, node: NodeId, partitions: &[(Uuid, u32)]) -> Vec<M
         if !(partition.isr.iter().chain(eligible)).any(|n| *n != node && image.is_active(*n)) {
             continue;
         }
-        let mut change = Change::of(image, (topic, *index, partition), |n| n != node && image.is_active(n));
+        let mut change = PartitionChange::of(image, (topic, *index, partition), |n| n != node && image.is_active(n));
         change.leave(node);
         // Its log may lack what it would be eligible for, and can be emptied once it is not. Two
         // whose logs have both failed must not lead by turns.

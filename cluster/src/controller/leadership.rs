@@ -72,7 +72,7 @@ fn own_or_default<'a>(image: &'a Image, topic: &TopicImage, name: &str) -> Optio
 }
 
 /// A partition that is being changed.
-pub struct Change<'a, A: Fn(NodeId) -> bool> {
+pub struct PartitionChange<'a, A: Fn(NodeId) -> bool> {
     image: &'a Image,
     topic: &'a TopicImage,
     may_lead: A,
@@ -84,7 +84,7 @@ pub struct Change<'a, A: Fn(NodeId) -> bool> {
     pub next: PartitionImage,
 }
 
-impl<'a, A: Fn(NodeId) -> bool> Change<'a, A> {
+impl<'a, A: Fn(NodeId) -> bool> PartitionChange<'a, A> {
     /// A change of a `partition` without [slack](Image::slack), after which only those lead that
     /// `may_lead` allows.
     pub fn new(image: &'a Image, topic: &'a TopicImage, partition: &PartitionImage, may_lead: A) -> Self {

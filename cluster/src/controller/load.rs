@@ -1,9 +1,9 @@
-//! Any node may plan new partitions, so each node publishes its own [`Load`] in the metadata.
+//! Any node may plan new partitions, so each node publishes its own [`NodeLoad`] in the metadata.
 
 use crate::{
     metadata::{
         Image, MetadataRecord, NodeId,
-        load::Load,
+        load::NodeLoad,
         rows::{CROWDED, LOAD},
     },
     planner::{
@@ -15,7 +15,7 @@ use crate::{
 
 /// The records that publish a node's load. There are none for a small change, so a steady cluster writes no metadata.
 #[must_use]
-pub fn publish(image: &Image, node: NodeId, load: Load) -> Vec<MetadataRecord> {
+pub fn publish(image: &Image, node: NodeId, load: NodeLoad) -> Vec<MetadataRecord> {
     let known = load_of(image, node);
     let is_due = load.free_percent.abs_diff(known.free_percent) >= PERCENT_STEP
         || load.free_percent < CROWDED_BELOW && known.free_percent >= CROWDED_BELOW
@@ -32,8 +32,8 @@ pub(super) fn forget(image: &Image, node: NodeId) -> impl Iterator<Item = Metada
         .chain(image.has_row(&crowded).then(|| crowded.remove()))
 }
 
-fn load_of(image: &Image, node: NodeId) -> Load {
-    image.row(&LOAD.at(node)).unwrap_or(Load::NONE)
+fn load_of(image: &Image, node: NodeId) -> NodeLoad {
+    image.row(&LOAD.at(node)).unwrap_or(NodeLoad::NONE)
 }
 
 /// The planner for new partitions with `factor` replicas, by the published loads.

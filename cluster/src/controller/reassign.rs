@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::{ControllerError, brokers::record, leadership::Change};
+use super::{ControllerError, brokers::record, leadership::PartitionChange};
 use crate::{
     metadata::{Image, MetadataRecord, NodeId, PartitionImage, TopicImage},
     planner::placement::{Place, substitute},
@@ -45,7 +45,7 @@ pub fn alter(image: &Image, reassignment: &Reassignment) -> Result<Option<Metada
     let (topic, partition) = image
         .find(&reassignment.topic, reassignment.partition)
         .ok_or(ControllerError::UnknownTopic)?;
-    let mut change = Change::of(image, (topic, reassignment.partition, partition), |n| {
+    let mut change = PartitionChange::of(image, (topic, reassignment.partition, partition), |n| {
         image.is_active(n)
     });
     let running = !partition.adding.is_empty() || !partition.removing.is_empty();
@@ -144,7 +144,7 @@ mod tests {
         },
         metadata::{
             ConfigResource, RECOVERY_LEVEL,
-            tier::{Catalog, Part, Role},
+            tier::{Catalog, Role, TierPart},
         },
     };
 
@@ -273,7 +273,13 @@ mod tests {
     /// The image with ten uploaded records, of which the replicas have deleted so many.
     fn tiered(image: &Image, released: i64) -> Image {
         let (mut catalog, end) = (Catalog::default().emptied(Role::Tier), Offset(10));
-        catalog.append(Part { end, ..Part::default() }, &[]);
+        catalog.append(
+            TierPart {
+                end,
+                ..TierPart::default()
+            },
+            &[],
+        );
         catalog.released = Offset(released);
         image.apply(&[catalog.record(&image.topic_by_id(&TOPIC).expect("there").key(0))])
     }

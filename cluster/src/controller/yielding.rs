@@ -2,7 +2,7 @@
 
 use millrace_engine::{LeaderEpoch, PartitionKey};
 
-use super::{brokers::record, leadership::Change, unproven};
+use super::{brokers::record, leadership::PartitionChange, unproven};
 use crate::metadata::{Image, MetadataRecord, NodeId};
 
 /// A leader's request to be replaced, after a [comparison](crate::replica::Verdict) of logs.
@@ -48,7 +48,7 @@ pub fn elect(image: &Image, leader: NodeId, yields: &[Yield]) -> Vec<MetadataRec
             records.extend(record(topic, key.partition, partition, eligible.clone()));
             eligible.partition_epoch += 1;
         }
-        let mut change = Change::of(image, (topic, key.partition, &eligible), |n| image.is_active(n));
+        let mut change = PartitionChange::of(image, (topic, key.partition, &eligible), |n| image.is_active(n));
         change.lead(successor);
         records.extend(record(topic, key.partition, &eligible, change.next));
     }

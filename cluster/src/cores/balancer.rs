@@ -12,7 +12,7 @@ use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
 use super::{
-    load::{Load, relief, totals},
+    load::{PartitionLoad, relief, totals},
     pins::{Reserved, kept_on},
     spread::{Rank, Spread, Tally},
 };
@@ -148,12 +148,12 @@ impl Layout {
     }
 
     /// At most `moves_max` transfers that even out the load, each with the core that it relieves.
-    fn relieve(&self, loads: &[Load], enough: u64, moves_max: usize) -> Vec<(usize, Move)> {
-        let is_movable = |load: &Load| {
+    fn relieve(&self, loads: &[PartitionLoad], enough: u64, moves_max: usize) -> Vec<(usize, Move)> {
+        let is_movable = |load: &PartitionLoad| {
             let at = self.replicas.binary_search_by_key(&load.key, |replica| replica.key);
             at.is_ok_and(|at| self.replicas[at].is_movable) && self.reserved.permits(&load.key.topic, load.core)
         };
-        let working = loads.iter().filter(|load| load.work > 0).map(|load| Load {
+        let working = loads.iter().filter(|load| load.work > 0).map(|load| PartitionLoad {
             movable: load.movable && is_movable(load),
             ..*load
         });
@@ -189,7 +189,7 @@ pub struct Balancer {
 impl Balancer {
     /// The transfers to begin now. `loads` has the work of each replica since the last check, and a core with less
     /// than `enough` needs no relief. `now` is the time since any fixed moment.
-    pub fn check(&mut self, layout: &Layout, loads: &[Load], enough: u64, now: Duration) -> Vec<Move> {
+    pub fn check(&mut self, layout: &Layout, loads: &[PartitionLoad], enough: u64, now: Duration) -> Vec<Move> {
         let moves_max = MOVES_MAX.max(layout.reserved.shards());
         let mut wanted = layout.relieve(loads, enough, moves_max);
         let before = std::mem::replace(&mut self.overloaded, wanted.iter().map(|(from, _)| *from).collect());

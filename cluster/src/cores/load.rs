@@ -6,7 +6,7 @@ use millrace_engine::PartitionKey;
 
 /// The work of one partition in some period.
 #[derive(Clone, Copy, Debug)]
-pub struct Load {
+pub struct PartitionLoad {
     /// The partition.
     pub key: PartitionKey,
     /// The core that it is on.
@@ -18,7 +18,7 @@ pub struct Load {
 }
 
 /// The work of each of `cores`.
-pub(super) fn totals(loads: &[Load], cores: &[usize]) -> BTreeMap<usize, u64> {
+pub(super) fn totals(loads: &[PartitionLoad], cores: &[usize]) -> BTreeMap<usize, u64> {
     let mut totals: BTreeMap<usize, u64> = cores.iter().map(|core| (*core, 0)).collect();
     for load in loads {
         if let Some(total) = totals.get_mut(&load.core) {
@@ -32,14 +32,14 @@ pub(super) fn totals(loads: &[Load], cores: &[usize]) -> BTreeMap<usize, u64> {
 /// `enough` work, if the idlest core has done more than three quarters as much, or if all possible
 /// transfers together take less than a tenth off the busier of the two.
 #[must_use]
-pub fn relief(loads: &[Load], cores: &[usize], enough: u64) -> Option<(PartitionKey, usize)> {
+pub fn relief(loads: &[PartitionLoad], cores: &[usize], enough: u64) -> Option<(PartitionKey, usize)> {
     let totals = totals(loads, cores);
     let (busiest, most) = totals.iter().map(|(core, work)| (*core, *work)).max_by_key(|t| t.1)?;
     let (idlest, least) = totals.iter().map(|(core, work)| (*core, *work)).min_by_key(|t| t.1)?;
     if most < enough.max(1) || least > most / 4 * 3 {
         return None;
     }
-    let after = |load: &Load| (most - load.work).max(least + load.work);
+    let after = |load: &PartitionLoad| (most - load.work).max(least + load.work);
     let movable = || loads.iter().filter(|l| l.core == busiest && l.movable);
     let best = movable().filter(|l| l.work > 0).min_by_key(|l| (after(l), l.work))?;
     // Small partitions relieve a core together, but by no more than half of the difference.
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn one_partition_that_is_all_the_load_stays() {
-        let load = |partition, core, work| Load {
+        let load = |partition, core, work| PartitionLoad {
             key: key(partition),
             core,
             work,
@@ -83,7 +83,7 @@ mod tests {
             "the one with less to do, where both relieve as much"
         );
         assert_eq!(relief(&[load(0, 0, 600), load(1, 0, 400)], &[0, 1], 1001), None, "idle");
-        let pinned = Load {
+        let pinned = PartitionLoad {
             movable: false,
             ..load(1, 0, 400)
         };
@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn moves_that_exclude_each_other_do_not_add_up() {
         let works = [(0, 26), (0, 26), (0, 26), (0, 26), (1, 24), (1, 24), (1, 24)];
-        let load = |(partition, (core, work))| Load {
+        let load = |(partition, (core, work))| PartitionLoad {
             key: key(partition),
             core,
             work,
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_core_that_is_left_out_takes_nothing() {
-        let load = |partition, core, work| Load {
+        let load = |partition, core, work| PartitionLoad {
             key: key(partition),
             core,
             work,
@@ -119,11 +119,11 @@ mod tests {
     proptest! {
         #[test]
         fn moves_end_with_the_work_spread(work in prop::collection::vec((0_usize..4, 0_u64..1000), 1..40)) {
-            let mut loads: Vec<Load> = work.iter().enumerate()
-                .map(|(p, (core, work))| Load { key: key(p as u32), core: *core, work: *work, movable: true })
+            let mut loads: Vec<PartitionLoad> = work.iter().enumerate()
+                .map(|(p, (core, work))| PartitionLoad { key: key(p as u32), core: *core, work: *work, movable: true })
                 .collect();
-            let on = |loads: &[Load], core| loads.iter().filter(|l| l.core == core).map(|l| l.work).sum::<u64>();
-            let most = |loads: &[Load]| (0..4).map(|core| on(loads, core)).max();
+            let on = |loads: &[PartitionLoad], core| loads.iter().filter(|l| l.core == core).map(|l| l.work).sum::<u64>();
+            let most = |loads: &[PartitionLoad]| (0..4).map(|core| on(loads, core)).max();
             let mut moves = 0;
             while let Some((key, to)) = relief(&loads, &[0, 1, 2, 3], 1) {
                 let before = most(&loads);

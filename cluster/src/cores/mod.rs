@@ -10,4 +10,4 @@ pub mod pins;
 mod spread;
 
 pub use homes::{Homes, Placement};
-pub use load::{Load, relief};
+pub use load::{PartitionLoad, relief};

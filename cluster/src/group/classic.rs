@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use super::{
     error::GroupError,
-    member::{Member, Members, Protocols},
+    member::{GroupMember, Members, Protocols},
     modern::{GroupType, ModernGroup, StreamsGroup, decode_assignment},
     offsets::Offsets,
     pending::PendingOffsets,
@@ -192,7 +192,7 @@ impl Group {
         group_bytes(&self.id)
             + protocols.iter().sum::<usize>()
             + pending.sum::<usize>()
-            + self.members.iter().map(Member::bytes).sum::<usize>()
+            + self.members.iter().map(GroupMember::bytes).sum::<usize>()
             + self.any_modern().map_or(0, ModernGroup::members_bytes)
     }
 
@@ -256,7 +256,7 @@ impl Group {
         };
         assert!(fits, "the members do not fit the state of {}", self.summary());
         // A request that waits in another state would get no response.
-        let waits_in_time = |member: &Member| {
+        let waits_in_time = |member: &GroupMember| {
             (member.awaiting_join.is_none() || self.state == GroupState::PreparingRebalance)
                 && (member.awaiting_sync.is_none() || self.state == GroupState::CompletingRebalance)
         };

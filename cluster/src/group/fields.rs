@@ -23,9 +23,9 @@ pub(super) fn put_bytes(out: &mut BytesMut, b: &[u8]) {
     out.put_slice(b);
 }
 
-pub(super) struct Reader<'a>(pub(super) &'a [u8]);
+pub(super) struct FieldReader<'a>(pub(super) &'a [u8]);
 
-impl Reader<'_> {
+impl FieldReader<'_> {
     fn need(&self, n: usize) -> Option<()> {
         (self.0.len() >= n).then_some(())
     }

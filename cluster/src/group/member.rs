@@ -11,7 +11,7 @@ pub type ReplyId = u64;
 
 /// A member of a group.
 #[derive(Clone, Debug)]
-pub struct Member {
+pub struct GroupMember {
     /// Member id, given by the coordinator.
     pub id: String,
     /// `group.instance.id` of a static member (KIP-345).
@@ -100,10 +100,10 @@ pub const MEMBER_LEAST: usize = 4 << 10;
 /// Memory of a member, bytes. `names` is the length of its ids, its client id and its host.
 pub(super) fn member_bytes(names: usize, protocols: &Protocols, assignment: usize) -> usize {
     // Ids are keys and values of maps, too.
-    size_of::<Member>() + 2 * names + MEMBER_LEAST.max(protocols.bytes + assignment)
+    size_of::<GroupMember>() + 2 * names + MEMBER_LEAST.max(protocols.bytes + assignment)
 }
 
-impl Member {
+impl GroupMember {
     /// Whether its session can end: not while a request of it waits for others.
     pub(super) fn can_expire(&self) -> bool {
         self.has_hung_up || self.awaiting_join.is_none() && self.awaiting_sync.is_none()
@@ -131,19 +131,19 @@ impl Member {
 /// depends on the protocols that it names, and not on those of all members.
 #[derive(Clone, Default, Debug)]
 pub struct Members {
-    by_id: BTreeMap<String, Member>,
+    by_id: BTreeMap<String, GroupMember>,
     protocol_counts: HashMap<String, usize>,
 }
 
 impl Members {
     /// A member by its id.
     #[must_use]
-    pub fn get(&self, id: &str) -> Option<&Member> {
+    pub fn get(&self, id: &str) -> Option<&GroupMember> {
         self.by_id.get(id)
     }
 
     /// A member by its id. Its protocols are changed by [`set_protocols`](Self::set_protocols).
-    pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut Member> {
+    pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut GroupMember> {
         self.by_id.get_mut(id)
     }
 
@@ -166,17 +166,17 @@ impl Members {
     }
 
     /// All members, by member id.
-    pub fn iter(&self) -> impl Iterator<Item = &Member> {
+    pub fn iter(&self) -> impl Iterator<Item = &GroupMember> {
         self.by_id.values()
     }
 
     /// All members. Their protocols are changed by [`set_protocols`](Self::set_protocols).
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Member> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut GroupMember> {
         self.by_id.values_mut()
     }
 
     /// Adds a member, or replaces the one with its id.
-    pub(super) fn insert(&mut self, member: Member) {
+    pub(super) fn insert(&mut self, member: GroupMember) {
         self.remove(&member.id);
         for name in member.protocols.distinct() {
             match self.protocol_counts.get_mut(name) {
@@ -188,7 +188,7 @@ impl Members {
     }
 
     /// Removes a member.
-    pub(super) fn remove(&mut self, id: &str) -> Option<Member> {
+    pub(super) fn remove(&mut self, id: &str) -> Option<GroupMember> {
         let member = self.by_id.remove(id)?;
         for name in member.protocols.distinct() {
             match self.protocol_counts.get_mut(name) {
@@ -202,7 +202,7 @@ impl Members {
     /// Replaces the protocols of a member.
     pub(super) fn set_protocols(&mut self, id: &str, protocols: Protocols) {
         if let Some(member) = self.remove(id) {
-            self.insert(Member { protocols, ..member });
+            self.insert(GroupMember { protocols, ..member });
         }
     }
 

@@ -26,7 +26,7 @@ const LAG_BYTES: usize = 24;
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Question {
     /// At most [`LOGS_MAX`].
-    pub logs: Vec<Log>,
+    pub logs: Vec<PartitionExtent>,
     /// Whether consumer groups count. Share groups always do.
     pub counts_consumers: bool,
     /// Whether the answer has [`Answer::lags`].
@@ -35,7 +35,7 @@ pub struct Question {
 
 /// A partition as the broker that asks has it.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Log {
+pub struct PartitionExtent {
     /// The partition.
     pub key: Key,
     /// Its log start offset.

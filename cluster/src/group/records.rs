@@ -23,8 +23,8 @@ use uuid::Uuid;
 
 use super::{
     classic::{Group, GroupState},
-    fields::{Reader, put_bytes, put_nullable, put_string},
-    member::Member,
+    fields::{FieldReader, put_bytes, put_nullable, put_string},
+    member::GroupMember,
     offsets::Committed,
 };
 
@@ -93,7 +93,7 @@ pub fn repeated_offset_value(committed: &Committed) -> Bytes {
 /// Whether this is a [`repeated_offset_value`].
 #[must_use]
 pub fn is_repeated_offset(value: &[u8]) -> bool {
-    let mut value = Reader(value);
+    let mut value = FieldReader(value);
     decode_offset(&mut value).is_some() && value.0 == [REPEATED]
 }
 
@@ -142,14 +142,14 @@ pub fn group_value(group: &Group) -> Bytes {
 /// and share groups.
 #[must_use]
 pub fn decode(key: &[u8], value: Option<&[u8]>, now: i64) -> Option<GroupRecord> {
-    let mut key = Reader(key);
+    let mut key = FieldReader(key);
     match key.i16()? {
         0 | 1 => Some(GroupRecord::Offset {
             group: key.string()?,
             topic: key.string()?,
             partition: key.i32()?,
             committed: match value {
-                Some(value) => Some(decode_offset(&mut Reader(value))?),
+                Some(value) => Some(decode_offset(&mut FieldReader(value))?),
                 None => None,
             },
         }),
@@ -165,7 +165,7 @@ pub fn decode(key: &[u8], value: Option<&[u8]>, now: i64) -> Option<GroupRecord>
     }
 }
 
-fn decode_offset(value: &mut Reader<'_>) -> Option<Committed> {
+fn decode_offset(value: &mut FieldReader<'_>) -> Option<Committed> {
     let version = value.i16()?;
     if !(0..=3).contains(&version) {
         return None;
@@ -184,7 +184,7 @@ fn decode_offset(value: &mut Reader<'_>) -> Option<Committed> {
 }
 
 fn decode_group(id: String, value: &[u8], now: i64) -> Option<Group> {
-    let mut value = Reader(value);
+    let mut value = FieldReader(value);
     let version = value.i16()?;
     if !(0..=3).contains(&version) {
         return None;
@@ -208,7 +208,7 @@ fn decode_group(id: String, value: &[u8], now: i64) -> Option<Group> {
         if let Some(instance) = &instance_id {
             group.instances.insert(instance.clone(), id.clone());
         }
-        group.members.insert(Member {
+        group.members.insert(GroupMember {
             id,
             instance_id,
             client_id,
@@ -266,7 +266,7 @@ mod tests {
         group.protocol_type = Some("consumer".into());
         group.protocol = Some("range".into());
         group.leader = Some("m".into());
-        group.members.insert(Member {
+        group.members.insert(GroupMember {
             id: "m".into(),
             instance_id: Some("i".into()),
             client_id: "c".into(),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::member::{Member, Protocols, ReplyId};
+use super::member::{GroupMember, Protocols, ReplyId};
 
 /// A JoinGroup request.
 #[derive(Clone, Debug)]
@@ -36,8 +36,8 @@ pub struct Join {
 
 impl Join {
     /// The member that this request describes.
-    pub(super) fn into_member(self, id: String, awaiting_join: Option<ReplyId>, now: i64) -> Member {
-        Member {
+    pub(super) fn into_member(self, id: String, awaiting_join: Option<ReplyId>, now: i64) -> GroupMember {
+        GroupMember {
             id,
             instance_id: self.instance_id,
             client_id: self.client_id,

@@ -15,7 +15,7 @@ use super::{
     held_name::{self, HeldName},
     mirror::Mirrored,
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
-    rows::{self, Codec, Kind, Row},
+    rows::{self, Codec, Row, RowKind},
     skip::{self, Skip},
     tier::Catalogs,
     unclean,
@@ -240,7 +240,7 @@ impl Image {
     }
 
     /// The number of rows of a kind that has its resource to itself.
-    pub(crate) fn row_count<K: Codec, V: Codec>(&self, kind: &Kind<(), K, V>) -> usize {
+    pub(crate) fn row_count<K: Codec, V: Codec>(&self, kind: &RowKind<(), K, V>) -> usize {
         self.configs
             .entries(&kind.resource())
             .map_or(0, |entries| entries.len())

@@ -5,7 +5,7 @@ use millrace_engine::{LeaderEpoch, PartitionKey};
 use super::{
     image::Image,
     record::MetadataRecord,
-    rows::{self, Codec, Kind},
+    rows::{self, Codec, RowKind},
 };
 
 fn value<V: Codec>(text: &str) -> V {
@@ -14,34 +14,34 @@ fn value<V: Codec>(text: &str) -> V {
 
 impl Image {
     /// The value of a row.
-    pub fn row<V: Codec>(&self, row: &Kind<(), (), V>) -> Option<V> {
+    pub fn row<V: Codec>(&self, row: &RowKind<(), (), V>) -> Option<V> {
         self.row_text(row).map(value)
     }
 
     /// Whether a row is present. Its value is not parsed.
-    pub fn has_row<V: Codec>(&self, row: &Kind<(), (), V>) -> bool {
+    pub fn has_row<V: Codec>(&self, row: &RowKind<(), (), V>) -> bool {
         self.row_text(row).is_some()
     }
 
     /// The stored form of a row's value, to tell whether it has changed without parsing it.
-    pub fn row_text<V: Codec>(&self, row: &Kind<(), (), V>) -> Option<&str> {
+    pub fn row_text<V: Codec>(&self, row: &RowKind<(), (), V>) -> Option<&str> {
         self.config(&row.resource(), &row.entry)
     }
 
     /// The rows of a kind, in the order of their keys' text.
-    pub fn rows<K: Codec, V: Codec>(&self, kind: &Kind<(), K, V>) -> Vec<(K, V)> {
+    pub fn rows<K: Codec, V: Codec>(&self, kind: &RowKind<(), K, V>) -> Vec<(K, V)> {
         let read = |(entry, text)| Some((kind.key(entry)?, value(text)));
         self.configs(&kind.resource()).filter_map(read).collect()
     }
 
     /// The keys of those rows. Their values are not parsed.
-    pub fn row_keys<K: Codec, V: Codec>(&self, kind: &Kind<(), K, V>) -> Vec<K> {
+    pub fn row_keys<K: Codec, V: Codec>(&self, kind: &RowKind<(), K, V>) -> Vec<K> {
         let read = |(entry, _)| kind.key(entry);
         self.configs(&kind.resource()).filter_map(read).collect()
     }
 
     /// The records that remove those rows.
-    pub fn removals<K: Codec, V: Codec>(&self, kind: &Kind<(), K, V>) -> Vec<MetadataRecord> {
+    pub fn removals<K: Codec, V: Codec>(&self, kind: &RowKind<(), K, V>) -> Vec<MetadataRecord> {
         let keys = self.row_keys(kind).into_iter();
         keys.map(|key| kind.at(key).remove()).collect()
     }

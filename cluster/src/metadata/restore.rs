@@ -53,20 +53,20 @@ pub struct TopicOrigin {
     /// Its name at the restore point.
     pub name: String,
     pub point: ChosenPoint,
-    pub topic: Topic,
+    pub topic: RestoredTopic,
 }
 
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Topic {
+pub struct RestoredTopic {
     pub name: String,
     pub id: String,
     pub replication_factor: usize,
     /// All partitions of the topic, in the order of their indexes.
-    pub partitions: Vec<Partition>,
+    pub partitions: Vec<RestoredPartition>,
 }
 
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Partition {
+pub struct RestoredPartition {
     /// The offset after the last restored record.
     pub end_offset: i64,
     /// Time of the newest restored record, ms since 1970; `None` if the store has none.

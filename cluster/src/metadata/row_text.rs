@@ -10,13 +10,13 @@ use super::{
     facts::Facts,
     held_name::HeldName,
     link::{Link, Missing, Moved},
-    load::Load,
+    load::NodeLoad,
     mirror::WriteGuard,
     node_id::NodeId,
     points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
-    restore::{Access, Origin, Topic, TopicOrigin},
+    restore::{Access, Origin, RestoredTopic, TopicOrigin},
     skip::Tip,
-    tier::{Catalog, ObjectId, Part, Role},
+    tier::{Catalog, ObjectId, Role, TierPart},
 };
 use crate::access::{
     acl::{Acl, Operation, PatternType, Permission, ResourceType},
@@ -65,7 +65,7 @@ codecs! {
     () => |_nothing| String::new(), |text| text.is_empty().then_some(());
     bool, u32, u64, i64, usize, String => |value| value.to_string(), |text| text.parse().ok();
     NodeId, LeaderEpoch => |value| value.0.to_string(), |text| text.parse().ok().map(Self);
-    DelegationToken, DeletedTopic, Link, Missing, Moved, Origin, QuotaEntity, Topic, TopicOrigin, Vec<i64>, Vec<u32>,
+    DelegationToken, DeletedTopic, Link, Missing, Moved, Origin, QuotaEntity, RestoredTopic, TopicOrigin, Vec<i64>, Vec<u32>,
     Vec<(i32, i64)> =>
         |value| serde_json::to_string(value).expect("texts and numbers are JSON"),
         |text| serde_json::from_str(text).ok();
@@ -80,7 +80,7 @@ codecs! {
     StoredPoint =>
         |point| format!("{} {}", point.bytes, point.retention_ms),
         |text| pair(text, ' ').map(|(bytes, retention_ms)| Self { bytes, retention_ms });
-    Load =>
+    NodeLoad =>
         |load| format!("{} {}", load.free_percent, load.rate),
         |text| pair(text, ' ').map(|(free_percent, rate)| Self { free_percent, rate });
     Loan =>
@@ -247,7 +247,7 @@ impl Codec for Catalog {
                 newest,
                 uploaded,
             ] = numbers(line)?;
-            Some(Part {
+            Some(TierPart {
                 id: ObjectId::new(
                     era.try_into().ok()?,
                     generation.try_into().ok()?,

@@ -2,7 +2,7 @@
 //! new kind of row changes no layout.
 //!
 //! A row is stored as a configuration entry of a topic that cannot exist, because its name has a slash. Only this
-//! module and its codecs (`row_text.rs`) know that form. Other code names a row by its [`Kind`]:
+//! module and its codecs (`row_text.rs`) know that form. Other code names a row by its [`RowKind`]:
 //!
 //! ```text
 //! image.row(&SLACK.of(topic).at(index))       Option<usize>
@@ -30,12 +30,12 @@ use super::{
     facts::Facts,
     held_name::HeldName,
     link::{Link, Missing, Moved},
-    load::Load,
+    load::NodeLoad,
     mirror::WriteGuard,
     node_id::NodeId,
     points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
     record::{ConfigResource, DecodeError, MetadataRecord},
-    restore::{Access, Origin, Topic, TopicOrigin},
+    restore::{Access, Origin, RestoredTopic, TopicOrigin},
     skip::{Skip, Tip},
     tier::Catalog,
 };
@@ -51,7 +51,7 @@ macro_rules! kinds {
     ($($(#[$doc:meta])+ $vis:vis $NAME:ident: <$O:ty, $K:ty, $V:ty> = $resource:literal, $entry:literal;)+) => {
         $(
             $(#[$doc])+
-            $vis const $NAME: Kind<$O, $K, $V> = Kind::new(Cow::Borrowed($resource), Cow::Borrowed($entry));
+            $vis const $NAME: RowKind<$O, $K, $V> = RowKind::new(Cow::Borrowed($resource), Cow::Borrowed($entry));
         )+
 
         /// How the resources of each kind begin, and whether a topic's id follows.
@@ -92,7 +92,7 @@ kinds! {
     /// Whether an operator has given a node its vote, or has taken it. From feature level 19 on.
     pub CHOSEN_VOTE: <(), NodeId, bool> = "cluster/votes", "";
     /// A node's free space and traffic. From feature level 19 on.
-    pub LOAD: <(), NodeId, Load> = "cluster/load", "";
+    pub LOAD: <(), NodeId, NodeLoad> = "cluster/load", "";
     /// Stored metadata of level 19 may have this mark of a full disk. It has no effect.
     pub CROWDED: <(), NodeId, True> = "cluster/crowded", "";
 
@@ -177,7 +177,7 @@ kinds! {
     pub RESTORING: <(), (), True> = "tiering/store", "restoring";
     /// A topic as it was restored, by its name. It may have been deleted since. From feature level 20 on, a wide topic
     /// goes on in `NAME/FIRST`.
-    pub RESTORED: <(), String, Topic> = "tiering/restored", "";
+    pub RESTORED: <(), String, RestoredTopic> = "tiering/restored", "";
     /// A restore point. This kind and the next ones are written from feature level 16 on.
     pub POINT: <(), PointId, StoredPoint> = "tiering/points", "";
     /// An operator waits for a restore point of a later version of the metadata than this.
@@ -198,7 +198,7 @@ kinds! {
 
 /// The rows with values of type `V`, one for each owner `O` and key `K`. Either is `()` if the kind has none, or
 /// once it is chosen.
-pub struct Kind<O, K, V> {
+pub struct RowKind<O, K, V> {
     resource: Cow<'static, str>,
     pub(super) entry: Cow<'static, str>,
     types: PhantomData<(O, K, V)>,
@@ -210,16 +210,16 @@ fn name_part<T: Codec>(name: &str, prefix: &str) -> Option<T> {
     T::read(text).filter(|part| part.write() == text)
 }
 
-impl<O: Codec, K: Codec, V: Codec> Kind<O, K, V> {
+impl<O: Codec, K: Codec, V: Codec> RowKind<O, K, V> {
     const fn new(resource: Cow<'static, str>, entry: Cow<'static, str>) -> Self {
         let types = PhantomData;
         Self { resource, entry, types }
     }
 
     /// The rows of one owner.
-    pub fn of(&self, owner: impl Into<O>) -> Kind<(), K, V> {
+    pub fn of(&self, owner: impl Into<O>) -> RowKind<(), K, V> {
         let resource = [&*self.resource, &owner.into().write()].concat();
-        Kind::new(resource.into(), self.entry.clone())
+        RowKind::new(resource.into(), self.entry.clone())
     }
 
     /// `None` unless the entry is of this kind, and parses. A removal has no value.
@@ -232,11 +232,11 @@ impl<O: Codec, K: Codec, V: Codec> Kind<O, K, V> {
     }
 }
 
-impl<K: Codec, V: Codec> Kind<(), K, V> {
+impl<K: Codec, V: Codec> RowKind<(), K, V> {
     /// The row with one key.
-    pub fn at(&self, key: impl Into<K>) -> Kind<(), (), V> {
+    pub fn at(&self, key: impl Into<K>) -> RowKind<(), (), V> {
         let entry = [&*self.entry, &key.into().write()].concat();
-        Kind::new(self.resource.clone(), entry.into())
+        RowKind::new(self.resource.clone(), entry.into())
     }
 
     pub(super) fn resource(&self) -> ConfigResource {
@@ -249,7 +249,7 @@ impl<K: Codec, V: Codec> Kind<(), K, V> {
     }
 }
 
-impl<V: Codec> Kind<(), (), V> {
+impl<V: Codec> RowKind<(), (), V> {
     /// The record that stores this row.
     pub fn set(&self, value: impl Borrow<V>) -> MetadataRecord {
         self.set_or_remove(Some(value))

@@ -64,7 +64,7 @@ impl ObjectId {
 
 /// An object with batches, or a page that lists such objects. The layout is part of the format of pages.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct Part {
+pub struct TierPart {
     /// The object.
     pub id: ObjectId,
     /// For a page, the number of its objects that end after `base`; 0 for an object with batches.
@@ -86,7 +86,7 @@ pub struct Part {
     pub appended_ms: i64,
 }
 
-impl Part {
+impl TierPart {
     /// Whether this is a page.
     #[must_use]
     pub fn is_page(&self) -> bool {
@@ -144,7 +144,7 @@ pub struct Catalog {
     /// The latest leader epochs of the uploaded records.
     pub epochs: Vec<EpochStart>,
     /// Pages, then objects.
-    pub parts: Vec<Part>,
+    pub parts: Vec<TierPart>,
 }
 
 impl Catalog {
@@ -187,7 +187,7 @@ impl Catalog {
 
     /// Bytes of the batches in `part` and in all later parts.
     #[must_use]
-    pub fn bytes_from(&self, part: &Part) -> u64 {
+    pub fn bytes_from(&self, part: &TierPart) -> u64 {
         self.end_position().saturating_sub(part.position)
     }
 
@@ -227,7 +227,7 @@ impl Catalog {
     ///
     /// # Panics
     /// If it does not begin where the records in the store end.
-    pub fn append(&mut self, object: Part, epochs: &[EpochStart]) {
+    pub fn append(&mut self, object: TierPart, epochs: &[EpochStart]) {
         if !self.has_records() {
             self.parts.clear();
             self.delete_below(object.base);
@@ -238,7 +238,7 @@ impl Catalog {
             "{object:?} does not continue {self:?}"
         );
         let position = self.end_position();
-        self.parts.push(Part { position, ..object });
+        self.parts.push(TierPart { position, ..object });
         self.end = object.end;
         for epoch in epochs {
             if self.epochs.last().is_none_or(|last| last.epoch < epoch.epoch) {
@@ -257,7 +257,7 @@ impl Catalog {
     /// The positions of the parts that are due to become one page.
     #[must_use]
     pub fn next_page(&self) -> Option<Range<usize>> {
-        let pages = self.parts.partition_point(Part::is_page);
+        let pages = self.parts.partition_point(TierPart::is_page);
         let recent = self.parts.len() - pages;
         let has_room = |page: &usize| self.parts[*page].listed as usize + recent <= PAGE_OBJECTS_MAX as usize;
         let first = pages.checked_sub(1).filter(has_room).unwrap_or(pages);

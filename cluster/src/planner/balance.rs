@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Disks, Partition, Plan, Topics,
+    Disks, Plan, PlannedPartition, Topics,
     placement::Counts,
     racks::Racks,
     scale::{QUIET_RATE, Scale},
@@ -102,7 +102,7 @@ impl Plan {
     }
 }
 
-pub(super) fn spread_over_racks(disks: &mut Disks, racks: &Racks, active: &[NodeId], partition: &mut Partition) {
+pub(super) fn spread_over_racks(disks: &mut Disks, racks: &Racks, active: &[NodeId], partition: &mut PlannedPartition) {
     while racks.are_too_few(&partition.planned) {
         let replicas = &partition.planned;
         let rank = |node: NodeId| disks.rank(partition, node);
@@ -120,7 +120,7 @@ pub(super) fn spread_over_racks(disks: &mut Disks, racks: &Racks, active: &[Node
     }
 }
 
-fn may_move(disks: &Disks, racks: &Racks, partition: &Partition, from: NodeId, to: NodeId) -> bool {
+fn may_move(disks: &Disks, racks: &Racks, partition: &PlannedPartition, from: NodeId, to: NodeId) -> bool {
     let replicas = &partition.planned;
     !partition.is_fixed
         && !replicas.contains(&to)
@@ -130,7 +130,7 @@ fn may_move(disks: &Disks, racks: &Racks, partition: &Partition, from: NodeId, t
 }
 
 /// Moves a replica from the fullest disk that needs it to the emptiest that can take it.
-fn relieve_disk(disks: &mut Disks, racks: &Racks, active: &[NodeId], partition: &mut Partition) -> bool {
+fn relieve_disk(disks: &mut Disks, racks: &Racks, active: &[NodeId], partition: &mut PlannedPartition) -> bool {
     let bytes = partition.log.bytes;
     let sources = partition
         .planned
@@ -153,12 +153,12 @@ fn relieve_disk(disks: &mut Disks, racks: &Racks, active: &[NodeId], partition: 
     true
 }
 
-fn successors(partition: &Partition) -> impl Iterator<Item = NodeId> {
+fn successors(partition: &PlannedPartition) -> impl Iterator<Item = NodeId> {
     let followers = partition.planned.iter().skip(1).copied();
     followers.filter(|node| !partition.is_fixed && !partition.avoided.contains(node))
 }
 
-fn prefer(traffic: &mut Scale, partition: &mut Partition, leader: NodeId) {
+fn prefer(traffic: &mut Scale, partition: &mut PlannedPartition, leader: NodeId) {
     traffic.remove(partition.planned[0], partition.log.rate);
     traffic.add(leader, partition.log.rate);
     let at = partition.planned.iter().position(|node| *node == leader);
@@ -170,9 +170,9 @@ fn prefer(traffic: &mut Scale, partition: &mut Partition, leader: NodeId) {
 fn even_out_counts(
     topics: &mut Topics,
     counted: usize,
-    mut step: impl FnMut(&mut Partition, usize, &Counts) -> Option<NodeId>,
+    mut step: impl FnMut(&mut PlannedPartition, usize, &Counts) -> Option<NodeId>,
 ) {
-    let count = |partitions: &[Partition], into: &mut BTreeMap<NodeId, usize>| {
+    let count = |partitions: &[PlannedPartition], into: &mut BTreeMap<NodeId, usize>| {
         for node in partitions
             .iter()
             .flat_map(|partition| partition.planned.iter().take(counted))

@@ -23,7 +23,7 @@ use self::{
 };
 pub use self::{
     resize::ResizeError,
-    usage::{Log, Usage},
+    usage::{LogUsage, Usage},
     window::Window,
 };
 use crate::metadata::NodeId;
@@ -34,7 +34,7 @@ const HEADROOM: u64 = 10;
 const SMALL_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Default, Debug)]
-pub struct Partition {
+pub struct PlannedPartition {
     /// The replicas without those that are being added.
     pub settled: Vec<NodeId>,
     /// The replicas that the partition is to have, the preferred leader first.
@@ -50,10 +50,10 @@ pub struct Partition {
     /// An operator has chosen the replicas, so a resize keeps them even in too few racks.
     is_placed_by_hand: bool,
     planned: Vec<NodeId>,
-    log: Log,
+    log: LogUsage,
 }
 
-impl Partition {
+impl PlannedPartition {
     #[must_use]
     pub fn on(replicas: Vec<NodeId>) -> Self {
         Self {
@@ -71,7 +71,7 @@ impl Partition {
 }
 
 /// The partitions of each topic, by their indexes.
-pub type Topics = Vec<(String, Vec<Partition>)>;
+pub type Topics = Vec<(String, Vec<PlannedPartition>)>;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Move {
@@ -126,7 +126,7 @@ pub enum Obstacle {
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{partition} {obstacle}")]
-pub struct Refusal {
+pub struct RefusedMove {
     pub partition: String,
     /// The node whose replica was to be replaced or added.
     pub node: NodeId,
@@ -160,7 +160,7 @@ impl Plan {
     }
 
     /// Finds other nodes for the replicas that are leaving, largest first. Returns those that must stay.
-    pub fn replace(&mut self, is_leaving: impl Fn(&Partition, NodeId) -> bool) -> Vec<Refusal> {
+    pub fn replace(&mut self, is_leaving: impl Fn(&PlannedPartition, NodeId) -> bool) -> Vec<RefusedMove> {
         let mut refusals = Vec::new();
         for (topic, index) in self.largest_first(|log| log.bytes, 0) {
             let (name, partitions) = &mut self.topics[topic];
@@ -172,7 +172,7 @@ impl Plan {
                 }
                 match self.disks.substitute(&self.places, partition, Some(node)) {
                     Ok(to) => self.disks.transfer(partition, at, to),
-                    Err(obstacle) => refusals.push(Refusal {
+                    Err(obstacle) => refusals.push(RefusedMove {
                         partition: format!("{name}-{index}"),
                         node,
                         obstacle,
@@ -185,12 +185,12 @@ impl Plan {
 
     /// The offline partitions with a replica on a node, whether or not a running move replaces that replica.
     #[must_use]
-    pub fn offline_on(&self, node: NodeId) -> Vec<Refusal> {
+    pub fn offline_on(&self, node: NodeId) -> Vec<RefusedMove> {
         let mut refusals = Vec::new();
         for (name, partitions) in &self.topics {
             for (index, partition) in partitions.iter().enumerate() {
                 if partition.is_offline && (partition.settled.contains(&node) || partition.target.contains(&node)) {
-                    refusals.push(Refusal {
+                    refusals.push(RefusedMove {
                         partition: format!("{name}-{index}"),
                         node,
                         obstacle: Obstacle::Offline,
@@ -202,10 +202,10 @@ impl Plan {
     }
 
     /// Takes the room for a move that was chosen elsewhere.
-    pub fn reserve(&mut self, one: &Move, usage: &Usage) -> Result<(), Refusal> {
+    pub fn reserve(&mut self, one: &Move, usage: &Usage) -> Result<(), RefusedMove> {
         let bytes = usage.log(&one.topic, one.partition).bytes;
         for node in one.receivers() {
-            let refusal = |obstacle| Refusal {
+            let refusal = |obstacle| RefusedMove {
                 partition: one.name(),
                 node,
                 obstacle,
@@ -227,7 +227,7 @@ impl Plan {
     }
 
     /// The indexes of topic and partition, for all that weigh at least `min`.
-    fn largest_first(&self, weight: fn(&Log) -> u64, min: u64) -> Vec<(usize, usize)> {
+    fn largest_first(&self, weight: fn(&LogUsage) -> u64, min: u64) -> Vec<(usize, usize)> {
         let mut all = Vec::new();
         for (topic, (_, partitions)) in self.topics.iter().enumerate() {
             let large = (0..partitions.len()).filter(|index| weight(&partitions[*index].log) >= min);
@@ -296,7 +296,7 @@ impl Disks {
             .and_modify(|room| *room = room.saturating_sub(bytes));
     }
 
-    fn fits(&self, partition: &Partition, node: NodeId) -> bool {
+    fn fits(&self, partition: &PlannedPartition, node: NodeId) -> bool {
         partition.settled.contains(&node) || self.check_room(node, partition.log.bytes).is_ok()
     }
 
@@ -305,7 +305,7 @@ impl Disks {
     }
 
     /// Orders nodes by how well they suit another replica of a partition, the best first.
-    fn rank(&self, partition: &Partition, node: NodeId) -> usize {
+    fn rank(&self, partition: &PlannedPartition, node: NodeId) -> usize {
         if !self.fits(partition, node) {
             usize::MAX
         } else if partition.log.bytes < self.bytes.small {
@@ -315,7 +315,12 @@ impl Disks {
         }
     }
 
-    fn substitute(&self, places: &[Place], partition: &Partition, leaving: Option<NodeId>) -> Result<NodeId, Obstacle> {
+    fn substitute(
+        &self,
+        places: &[Place],
+        partition: &PlannedPartition,
+        leaving: Option<NodeId>,
+    ) -> Result<NodeId, Obstacle> {
         if partition.is_offline && leaving.is_some() {
             return Err(Obstacle::Offline);
         }
@@ -341,7 +346,7 @@ impl Disks {
         Ok(best.node)
     }
 
-    fn add(&mut self, partition: &Partition, node: NodeId) {
+    fn add(&mut self, partition: &PlannedPartition, node: NodeId) {
         self.bytes.add(node, partition.log.bytes);
         *self.replica_counts.entry(node).or_default() += 1;
         if !partition.settled.contains(&node) {
@@ -349,12 +354,12 @@ impl Disks {
         }
     }
 
-    fn remove(&mut self, partition: &Partition, node: NodeId) {
+    fn remove(&mut self, partition: &PlannedPartition, node: NodeId) {
         self.bytes.remove(node, partition.log.bytes);
         self.replica_counts.entry(node).and_modify(|count| *count -= 1);
     }
 
-    fn transfer(&mut self, partition: &mut Partition, at: usize, to: NodeId) {
+    fn transfer(&mut self, partition: &mut PlannedPartition, at: usize, to: NodeId) {
         assert!(
             !partition.planned.contains(&to) && self.fits(partition, to),
             "node {to} cannot take {partition:?}"

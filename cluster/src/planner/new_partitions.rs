@@ -10,7 +10,7 @@ use super::{
     racks::Racks,
     scale::{QUIET_RATE, Scale},
 };
-use crate::metadata::{NodeId, TopicImage, load::Load};
+use crate::metadata::{NodeId, TopicImage, load::NodeLoad};
 
 /// A disk with a smaller percentage of free space is *crowded*.
 pub(crate) const CROWDED_BELOW: u64 = 15;
@@ -27,7 +27,7 @@ pub(crate) struct NewPartitions {
 
 impl NewPartitions {
     /// Each partition gets `factor` replicas.
-    pub(crate) fn new(places: &[Place], load_of: impl Fn(NodeId) -> Load, factor: usize) -> Self {
+    pub(crate) fn new(places: &[Place], load_of: impl Fn(NodeId) -> NodeLoad, factor: usize) -> Self {
         let places = with_room(places, &load_of, factor);
         let capacities = BTreeMap::from_iter(places.iter().map(|place| (place.node, 1)));
         // Either of two figures may be out of date by a step.
@@ -85,7 +85,7 @@ impl NewPartitions {
 }
 
 /// Leaves out the crowded brokers that partitions with `factor` replicas need neither for their number nor for racks.
-fn with_room(places: &[Place], load_of: impl Fn(NodeId) -> Load, factor: usize) -> Vec<Place> {
+fn with_room(places: &[Place], load_of: impl Fn(NodeId) -> NodeLoad, factor: usize) -> Vec<Place> {
     let is_crowded = |place: &Place| load_of(place.node).free_percent < CROWDED_BELOW;
     let (mut crowded, mut chosen): (Vec<_>, Vec<_>) = places.iter().cloned().partition(is_crowded);
     let needs: [fn(&[Place]) -> usize; 3] = [

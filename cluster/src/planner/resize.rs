@@ -1,6 +1,6 @@
 //! The moves that give a topic more replicas, or fewer.
 
-use super::{Disks, Obstacle, Partition, Plan, balance::spread_over_racks, placement::Place, racks::Racks};
+use super::{Disks, Obstacle, Plan, PlannedPartition, balance::spread_over_racks, placement::Place, racks::Racks};
 use crate::metadata::NodeId;
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -47,7 +47,7 @@ impl Plan {
 }
 
 /// Replaces a small follower by a node with at least two replicas fewer, if that copies no more data.
-fn revise(disks: &mut Disks, racks: &Racks, active: &[NodeId], partition: &mut Partition) -> bool {
+fn revise(disks: &mut Disks, racks: &Racks, active: &[NodeId], partition: &mut PlannedPartition) -> bool {
     if partition.log.bytes >= disks.bytes.small {
         return false;
     }
@@ -69,7 +69,7 @@ fn revise(disks: &mut Disks, racks: &Racks, active: &[NodeId], partition: &mut P
     revision.is_some()
 }
 
-fn shrink(disks: &mut Disks, racks: &Racks, partition: &mut Partition, count: usize) -> Result<(), Obstacle> {
+fn shrink(disks: &mut Disks, racks: &Racks, partition: &mut PlannedPartition, count: usize) -> Result<(), Obstacle> {
     let mut drops_one_in_sync = false;
     while partition.planned.len() > count {
         // Replicas are kept in this order: alone in a rack, in sync, the preferred leader, on the emptiest disk.
@@ -92,7 +92,7 @@ fn shrink(disks: &mut Disks, racks: &Racks, partition: &mut Partition, count: us
     }
 }
 
-fn grow(disks: &mut Disks, places: &[Place], partition: &mut Partition, count: usize) -> Result<(), Obstacle> {
+fn grow(disks: &mut Disks, places: &[Place], partition: &mut PlannedPartition, count: usize) -> Result<(), Obstacle> {
     while partition.planned.len() < count {
         let node = disks.substitute(places, partition, None)?;
         disks.add(partition, node);

@@ -10,14 +10,14 @@ const TOLERANCE: f64 = 0.1;
 pub(crate) const QUIET_RATE: u64 = 100_000;
 
 #[derive(Clone, Copy, Default)]
-struct Load {
+struct Utilization {
     used: f64,
     capacity: f64,
 }
 
 pub(super) struct Scale {
-    nodes: BTreeMap<NodeId, Load>,
-    total: Load,
+    nodes: BTreeMap<NodeId, Utilization>,
+    total: Utilization,
     /// Smaller weights are not worth a move, and prevent none.
     pub(super) small: u64,
 }
@@ -25,7 +25,7 @@ pub(super) struct Scale {
 impl Scale {
     /// Other nodes than these are not weighed.
     pub(super) fn new(capacities: BTreeMap<NodeId, u64>, small: u64) -> Self {
-        let empty = |capacity: f64| Load { used: 0.0, capacity };
+        let empty = |capacity: f64| Utilization { used: 0.0, capacity };
         let nodes = BTreeMap::from_iter(
             capacities
                 .into_iter()

@@ -14,7 +14,7 @@ pub struct Usage {
     /// The bytes that each running node has above `disk.free.bytes.min`.
     pub free_bytes: BTreeMap<i32, u64>,
     /// The partitions of each topic, by their indexes.
-    pub topics: BTreeMap<String, Vec<Log>>,
+    pub topics: BTreeMap<String, Vec<LogUsage>>,
     /// The topics with a [fixed placement](crate::controller::fixed_placement).
     #[serde(default)]
     pub fixed_topics: BTreeSet<String>,
@@ -22,7 +22,7 @@ pub struct Usage {
 
 /// A partition's log on its leader. Nodes of other versions read this too.
 #[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
-pub struct Log {
+pub struct LogUsage {
     pub bytes: u64,
     /// Bytes that were produced and read. Two counts can be compared within a leader epoch.
     pub traffic: u64,
@@ -40,7 +40,7 @@ impl Usage {
     }
 
     #[must_use]
-    pub fn log(&self, topic: &str, partition: u32) -> Log {
+    pub fn log(&self, topic: &str, partition: u32) -> LogUsage {
         let log = self.topics.get(topic).and_then(|logs| logs.get(partition as usize));
         log.copied().unwrap_or_default()
     }

@@ -28,7 +28,7 @@ pub(crate) fn node_of(raft_id: u64) -> NodeId {
 
 /// What a leader does next to change the members.
 #[derive(Clone, PartialEq, Debug)]
-pub(super) enum Step {
+pub(super) enum MemberChange {
     /// Nothing: the members are as the metadata wants them, or no change is possible yet.
     Nothing,
     /// This member is to leave or to stop voting, so another one has to lead first.
@@ -50,10 +50,10 @@ pub(super) struct Known {
 /// caught up, and while it is alive: the others need its vote from then on. One goes only if a
 /// majority of those that are left then is alive, because they must agree on everything that comes,
 /// its return included.
-pub(super) fn next_step(image: &Image, current: &ConfState, me: u64, known: impl Fn(u64) -> Known) -> Step {
+pub(super) fn next_step(image: &Image, current: &ConfState, me: u64, known: impl Fn(u64) -> Known) -> MemberChange {
     if !current.voters_outgoing.is_empty() || image.members().next().is_none() {
         // One change at a time; the library ends this one by itself.
-        return Step::Nothing;
+        return MemberChange::Nothing;
     }
     let id = |m: &Member| raft_id(m.node, m.generation);
     let wanted: BTreeSet<u64> = image.members().map(id).collect();
@@ -103,9 +103,13 @@ pub(super) fn next_step(image: &Image, current: &ConfState, me: u64, known: impl
     }
     if changes.is_empty() {
         // Not before: the successor may be one of those that begin to vote.
-        return if hands_over { Step::HandOver } else { Step::Nothing };
+        return if hands_over {
+            MemberChange::HandOver
+        } else {
+            MemberChange::Nothing
+        };
     }
-    Step::Change(ConfChangeV2 {
+    MemberChange::Change(ConfChangeV2 {
         changes,
         ..ConfChangeV2::default()
     })
@@ -143,9 +147,9 @@ mod tests {
         move |_| Known { alive: true, caught_up }
     }
 
-    fn changes(step: &Step) -> Vec<(ConfChangeType, u64)> {
+    fn changes(step: &MemberChange) -> Vec<(ConfChangeType, u64)> {
         match step {
-            Step::Change(change) => (change.changes.iter())
+            MemberChange::Change(change) => (change.changes.iter())
                 .map(|c| (c.get_change_type(), c.node_id))
                 .collect(),
             _ => Vec::new(),
@@ -167,15 +171,18 @@ mod tests {
         let step = next_step(&image, &state(&[1], &[]), 1, all(false));
         assert_eq!(changes(&step), [(ConfChangeType::AddLearnerNode, new)]);
         let listens = state(&[1], &[new]);
-        assert_eq!(next_step(&image, &listens, 1, all(false)), Step::Nothing);
+        assert_eq!(next_step(&image, &listens, 1, all(false)), MemberChange::Nothing);
         let dead = |_| Known {
             alive: false,
             caught_up: true,
         };
-        assert_eq!(next_step(&image, &listens, 1, dead), Step::Nothing);
+        assert_eq!(next_step(&image, &listens, 1, dead), MemberChange::Nothing);
         let step = next_step(&image, &listens, 1, all(true));
         assert_eq!(changes(&step), [(ConfChangeType::AddNode, new)]);
-        assert_eq!(next_step(&image, &state(&[1, new], &[]), 1, all(true)), Step::Nothing);
+        assert_eq!(
+            next_step(&image, &state(&[1, new], &[]), 1, all(true)),
+            MemberChange::Nothing
+        );
     }
 
     #[test]
@@ -185,7 +192,7 @@ mod tests {
         let step = next_step(&image, &state(&[me], &[successor]), me, all(true));
         assert_eq!(changes(&step), [(ConfChangeType::AddNode, successor)]);
         let step = next_step(&image, &state(&[me, successor], &[]), me, all(true));
-        assert_eq!(step, Step::HandOver);
+        assert_eq!(step, MemberChange::HandOver);
     }
 
     #[test]
@@ -203,10 +210,13 @@ mod tests {
     fn a_leader_that_is_to_go_has_another_lead_first_and_the_last_voter_stays() {
         let image = image(&[(0, 0, false), (1, 0, true)]);
         let both = state(&[1, 2], &[]);
-        assert_eq!(next_step(&image, &both, 1, all(true)), Step::HandOver);
+        assert_eq!(next_step(&image, &both, 1, all(true)), MemberChange::HandOver);
         let step = next_step(&image, &both, 2, all(true));
         assert_eq!(changes(&step), [(ConfChangeType::AddLearnerNode, 1)]);
-        assert_eq!(next_step(&image, &state(&[1], &[2]), 1, all(false)), Step::Nothing);
+        assert_eq!(
+            next_step(&image, &state(&[1], &[2]), 1, all(false)),
+            MemberChange::Nothing
+        );
     }
 
     #[test]
@@ -216,7 +226,10 @@ mod tests {
             alive: id != 1,
             caught_up: true,
         };
-        assert_eq!(next_step(&image, &state(&[1, 2, 3], &[]), 2, dead), Step::Nothing);
+        assert_eq!(
+            next_step(&image, &state(&[1, 2, 3], &[]), 2, dead),
+            MemberChange::Nothing
+        );
         assert!(!changes(&next_step(&image, &state(&[1, 2, 3], &[]), 2, all(true))).is_empty());
     }
 }

@@ -47,7 +47,7 @@ pub(crate) struct StoredSnapshot {
 
 /// One persisted record: what one step of the `raft` crate wants durable.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Stored {
+pub(crate) struct DurableStep {
     /// Term, vote and commit index.
     hard: Option<(u64, u64, u64)>,
     /// Replaces all earlier records.
@@ -137,7 +137,7 @@ impl From<StoredSnapshot> for Snapshot {
 /// # Errors
 /// [`DecodeError`].
 pub fn records_in(bytes: &[u8]) -> Result<Vec<MetadataRecord>, DecodeError> {
-    let stored: Stored = record::decode(bytes)?;
+    let stored: DurableStep = record::decode(bytes)?;
     let mut records = Vec::new();
     if let Some(snapshot) = stored.snapshot {
         records.extend(record::decode::<crate::metadata::Snapshot>(&snapshot.data)?.records);
@@ -191,7 +191,7 @@ pub fn images_in(stored: &[impl AsRef<[u8]>]) -> Result<Vec<Image>, DecodeError>
 
 /// The bytes to persist for a step.
 pub(crate) fn encode(hard: Option<&HardState>, snapshot: Option<&Snapshot>, entries: &[Entry]) -> Vec<u8> {
-    record::encode(&Stored {
+    record::encode(&DurableStep {
         hard: hard.map(|h| (h.term, h.vote, h.commit)),
         snapshot: snapshot.map(Into::into),
         entries: entries.iter().map(Into::into).collect(),
@@ -209,7 +209,7 @@ pub(crate) fn founding(voters: Vec<u64>, data: Vec<u8>) -> Vec<u8> {
         },
         data,
     };
-    record::encode(&Stored {
+    record::encode(&DurableStep {
         hard: Some((1, 0, 1)),
         snapshot: Some(snapshot),
         entries: Vec::new(),
@@ -256,7 +256,7 @@ impl LogStorage {
     pub(crate) fn load(stored: &[impl AsRef<[u8]>]) -> Result<Self, DecodeError> {
         let storage = Self::default();
         for bytes in stored {
-            let stored: Stored = record::decode(bytes.as_ref())?;
+            let stored: DurableStep = record::decode(bytes.as_ref())?;
             if let Some(snapshot) = stored.snapshot {
                 storage.install(snapshot.into());
             }

@@ -77,12 +77,12 @@ pub struct Reply {
     /// The id of the call.
     pub id: u64,
     /// `None` if the payload is the handler's response.
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<CallRefusal>,
 }
 
 /// Why a call has no response.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Refusal {
+pub enum CallRefusal {
     /// The node does not lead the partition.
     NotLeader,
     /// Another shard of the node has the partition.

@@ -12,7 +12,7 @@ use crate::metadata::NodeId;
 
 /// What the decisions need to know of a follower's log.
 #[derive(Clone, Copy, Debug)]
-pub struct Log<'a> {
+pub struct FollowerLog<'a> {
     /// Log start offset.
     pub log_start: Offset,
     /// Log end offset.
@@ -23,7 +23,7 @@ pub struct Log<'a> {
     pub epochs: &'a EpochCache,
 }
 
-impl Log<'_> {
+impl FollowerLog<'_> {
     /// Where the log ends, for an answer.
     #[must_use]
     pub fn ends(&self) -> LogEnds {
@@ -102,7 +102,7 @@ pub fn decide(
     first: Option<(Offset, Offset)>,
     follows: (Option<NodeId>, LeaderEpoch),
     last_status: LastStatus,
-    log: Log<'_>,
+    log: FollowerLog<'_>,
 ) -> Decision {
     let (leader, epoch) = follows;
     // This node has yet to receive the metadata that elected the sender.
@@ -166,7 +166,7 @@ pub fn dropped_of(decision: Decision, committed: Range<Offset>) -> Option<Range<
 
 /// Where to truncate when the leader's `epoch` ends at `end`. Neither batches of that epoch that
 /// the leader lacks nor batches of later epochs stay (KIP-279).
-fn truncation_point(log: Log<'_>, epoch: LeaderEpoch, end: Offset) -> Offset {
+fn truncation_point(log: FollowerLog<'_>, epoch: LeaderEpoch, end: Offset) -> Offset {
     match log.epochs.end_offset(epoch, log.log_end) {
         Some((_, own_end)) => end.min(own_end),
         // All batches here are of later epochs.
@@ -208,7 +208,7 @@ mod tests {
                 },
                 ..an_append()
             };
-            let log = Log {
+            let log = FollowerLog {
                 log_start: Offset(90),
                 log_end: Offset(log_end),
                 durable_end: Offset(log_end),
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn an_emptied_log_begins_with_the_batch_that_its_end_lies_in() {
         let epochs = EpochCache::default();
-        let log = |log_start, log_end| Log {
+        let log = |log_start, log_end| FollowerLog {
             log_start: Offset(log_start),
             log_end: Offset(log_end),
             durable_end: Offset(log_end),
@@ -255,7 +255,7 @@ mod tests {
             Decision::RestartAndAppend { at: Offset(100) }
         );
         assert_eq!(decided(150, 199, emptied), Decision::Append);
-        let answers = |log: Log<'_>| Decision::Answer(FollowerStatus::Log(log.ends()));
+        let answers = |log: FollowerLog<'_>| Decision::Answer(FollowerStatus::Log(log.ends()));
         assert_eq!(
             decided(100, 149, emptied),
             answers(emptied),

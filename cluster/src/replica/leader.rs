@@ -105,7 +105,7 @@ struct Proposed {
 
 /// What a follower is being sent.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Progress {
+enum FollowerProgress {
     /// This order comes next.
     Due(Order),
     /// An order was sent and is not answered.
@@ -123,7 +123,7 @@ enum Progress {
 #[derive(Clone, Debug)]
 struct Follower {
     round: u32,
-    progress: Progress,
+    progress: FollowerProgress,
     /// Below this offset its log is durable and equals the leader's; -1: not known.
     durable_end: Offset,
     /// The latest time at which its durable end was the leader's log end.
@@ -281,7 +281,7 @@ impl Leader {
         for node in replicas.iter().filter(|n| **n != self.me) {
             self.followers.entry(*node).or_insert_with(|| Follower {
                 round: 0,
-                progress: Progress::Due(Order::Probe),
+                progress: FollowerProgress::Due(Order::Probe),
                 durable_end: Offset(-1),
                 caught_up_ms: now_ms,
                 log_end_to_reach: (self.log_end, now_ms),
@@ -470,7 +470,7 @@ impl Leader {
             |node: &NodeId| *node == self.me || self.followers.get(node).is_some_and(|f| f.durable_end >= self.log_end);
         // A follower that is being probed needs nothing until it responds.
         let needs_nothing = |(node, follower): (&NodeId, &Follower)| {
-            !matches!(follower.progress, Progress::Following { .. })
+            !matches!(follower.progress, FollowerProgress::Following { .. })
                 || self.isr.contains(node)
                     && follower.told_high_watermark >= self.high_watermark
                     && !follower.lacks_log_start(self.log_start)
@@ -514,11 +514,11 @@ impl Follower {
     /// Whether it is being sent batches and has yet to answer that its log starts at `log_start` or
     /// later.
     fn lacks_log_start(&self, log_start: Offset) -> bool {
-        self.log_start < log_start && matches!(self.progress, Progress::Following { .. })
+        self.log_start < log_start && matches!(self.progress, FollowerProgress::Following { .. })
     }
 
     fn probe_again(&mut self) {
-        self.progress = Progress::Due(Order::Probe);
+        self.progress = FollowerProgress::Due(Order::Probe);
         // Late answers to earlier requests are ignored.
         self.round += 1;
         self.catch_up.interrupt();

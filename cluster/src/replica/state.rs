@@ -23,7 +23,7 @@ use thiserror::Error;
 use super::{
     Leader, SequenceGapGrace,
     comparison::{Comparison, Trust, Verdict, Wait},
-    follower::{self, Decision, LastStatus, Log},
+    follower::{self, Decision, FollowerLog, LastStatus},
     leader::Removals,
     majority::{CommitRule, Doubt},
     message::{FollowerStatus, Order, Request},
@@ -288,7 +288,13 @@ impl Replica {
     /// Begins the leadership under `epoch` on a log that is durable to its end, or as far as it will
     /// ever be. `high_watermark` is what this node knows of it: as a follower, or from a checkpoint.
     /// Returns false if the leadership has begun already or is over.
-    pub fn begin_leading(&mut self, epoch: LeaderEpoch, log: Log<'_>, high_watermark: Offset, now_ms: i64) -> bool {
+    pub fn begin_leading(
+        &mut self,
+        epoch: LeaderEpoch,
+        log: FollowerLog<'_>,
+        high_watermark: Offset,
+        now_ms: i64,
+    ) -> bool {
         if !self.is_elected(epoch) {
             return false;
         }
@@ -525,7 +531,7 @@ impl Replica {
         request: &Request,
         from: NodeId,
         first: Option<(Offset, Offset)>,
-        log: Log<'_>,
+        log: FollowerLog<'_>,
     ) -> Decision {
         let follows = (self.following(), self.epoch);
         let mut decision = follower::decide(request, from, first, follows, self.last_status, log);

@@ -8,7 +8,7 @@ use millrace_engine::{
 use rkyv::{Archive, Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::{Partitions, Producer, Request, TransactionError};
+use super::{Partitions, Producer, TransactionError, TransactionRequest};
 
 /// A leader asks the coordinator whether it may append a producer's batches.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -33,17 +33,17 @@ pub type Enlisted = Result<(), TransactionError>;
 impl Enlist {
     /// The request that the coordinator handles for this call.
     #[must_use]
-    pub fn request(&self) -> Request {
+    pub fn request(&self) -> TransactionRequest {
         let (producer, mut partitions) = (self.producer, Partitions::default());
         let (topic, partition) = (Uuid::from_bytes(self.topic_id), self.partition);
         partitions.insert(&self.topic, PartitionKey { topic, partition });
         match self.adds {
-            true => Request::Enlist {
+            true => TransactionRequest::Enlist {
                 producer,
                 partitions,
                 bumps_epoch: true,
             },
-            false => Request::Verify { producer, partitions },
+            false => TransactionRequest::Verify { producer, partitions },
         }
     }
 }

@@ -23,7 +23,7 @@ use bytes::Bytes;
 use millrace_engine::{ProducerId, kafka_batch::Outcome, sync::Usage};
 
 use super::{
-    PARTITIONS_MAX, Partitions, Producer, Request, Totals, Transaction, TransactionConfig, TransactionError,
+    PARTITIONS_MAX, Partitions, Producer, Totals, Transaction, TransactionConfig, TransactionError, TransactionRequest,
     TransactionState::{Complete, Empty, Ongoing, Prepare},
     records,
     totals::{Accounts, Charge, User},
@@ -41,7 +41,7 @@ const COMPLETE_DELAY_MS: i64 = 100;
 
 /// What the driver does next for a request.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum TransactionStep {
     /// Responds with the producer id and epoch that the client uses next.
     Respond(Producer),
     /// Appends a record for the id, and calls [`Coordinator::written`] once it is committed, or
@@ -59,7 +59,7 @@ pub enum Step {
 }
 
 #[derive(Default)]
-struct Entry {
+struct TransactionSlot {
     /// `None` until the id's first record is committed.
     current: Option<Transaction>,
     /// The state in the record that is in flight; `Some(None)` for a removal.
@@ -73,7 +73,7 @@ struct Entry {
     user: User,
 }
 
-impl Entry {
+impl TransactionSlot {
     fn is_idle(&self) -> bool {
         self.writing.is_none() && !self.current.as_ref().is_some_and(|t| matches!(t.state, Prepare(_)))
     }
@@ -111,7 +111,7 @@ impl Entry {
 /// Times are ms since 1970 by a clock that does not jump.
 pub struct Coordinator {
     config: TransactionConfig,
-    entries: BTreeMap<Rc<str>, Entry>,
+    entries: BTreeMap<Rc<str>, TransactionSlot>,
     deadlines: BTreeSet<(i64, Rc<str>)>,
     /// When an id of this partition was last evicted.
     evicted_ms: Option<i64>,
@@ -197,7 +197,7 @@ impl Coordinator {
     /// Whether a request about the id has nothing to [wait](Step::Wait) for.
     #[must_use]
     pub fn is_idle(&self, id: &str) -> bool {
-        self.entries.get(id).is_none_or(Entry::is_idle)
+        self.entries.get(id).is_none_or(TransactionSlot::is_idle)
     }
 
     /// Decides a request. `unused_id` is the id that [`Step::NeedsProducerId`] asked for, and is
@@ -209,27 +209,29 @@ impl Coordinator {
     pub fn handle(
         &mut self,
         id: &str,
-        request: &Request,
+        request: &TransactionRequest,
         unused_id: Option<ProducerId>,
         now: i64,
-    ) -> Result<Step, TransactionError> {
+    ) -> Result<TransactionStep, TransactionError> {
         self.check(id, request)?;
         self.check_not_evicted(id, request, now)?;
         let transition = transitions::decide(self.get(id), request, Inputs { now, unused_id });
         // A marker that follows from a record in flight reaches the partition, too, which then
         // knows that this response is stale.
-        let is_enlisted = matches!(request, Request::Enlist { .. } | Request::Verify { .. })
-            && matches!(transition, Ok(Transition::None(_)));
+        let is_enlisted = matches!(
+            request,
+            TransactionRequest::Enlist { .. } | TransactionRequest::Verify { .. }
+        ) && matches!(transition, Ok(Transition::None(_)));
         if !is_enlisted && !self.is_idle(id) {
             self.note_wanted(id, request);
-            return Ok(Step::Wait);
+            return Ok(TransactionStep::Wait);
         }
         let transition = transition?;
         if let Transition::To(next) = &transition {
             self.check_room(id, request, next)?;
         }
         let step = self.begin(id, transition);
-        if let (Request::Init { user, .. }, Step::Write { .. }) = (request, &step) {
+        if let (TransactionRequest::Init { user, .. }, TransactionStep::Write { .. }) = (request, &step) {
             self.update(id, |entry| entry.user = Some(Arc::clone(user)));
         }
         Ok(step)
@@ -248,7 +250,7 @@ impl Coordinator {
     }
 
     /// Handles the deadline of an id. `None` if the deadline is no longer due.
-    pub fn handle_due(&mut self, id: &str, unused_id: Option<ProducerId>, now: i64) -> Option<Step> {
+    pub fn handle_due(&mut self, id: &str, unused_id: Option<ProducerId>, now: i64) -> Option<TransactionStep> {
         let entry = self.entries.get(id)?;
         let current = entry.current.as_ref()?;
         entry.deadline(&self.config).filter(|deadline| *deadline <= now)?;
@@ -304,21 +306,21 @@ impl Coordinator {
         });
     }
 
-    fn check(&self, id: &str, request: &Request) -> Result<(), TransactionError> {
+    fn check(&self, id: &str, request: &TransactionRequest) -> Result<(), TransactionError> {
         let max_ms = self.config.timeout_max_ms;
         match request {
             _ if id.is_empty() => Err(TransactionError::EmptyId),
-            Request::Init { timeout_ms, .. } if !(1..=max_ms).contains(timeout_ms) => {
+            TransactionRequest::Init { timeout_ms, .. } if !(1..=max_ms).contains(timeout_ms) => {
                 Err(TransactionError::InvalidTimeout { max_ms })
             }
             _ => Ok(()),
         }
     }
 
-    fn check_room(&self, id: &str, request: &Request, next: &Transaction) -> Result<(), TransactionError> {
+    fn check_room(&self, id: &str, request: &TransactionRequest, next: &Transaction) -> Result<(), TransactionError> {
         let has_room = match (request, self.entries.get(id)) {
-            (Request::Init { user, .. }, None) => self.has_room_for_id(id, user),
-            (Request::Enlist { .. }, Some(entry)) => {
+            (TransactionRequest::Init { user, .. }, None) => self.has_room_for_id(id, user),
+            (TransactionRequest::Enlist { .. }, Some(entry)) => {
                 let before = entry.current.as_ref().map_or(0, |t| t.partitions.memory_bytes());
                 let after = next.partitions.memory_bytes();
                 after <= ADMITTED_PARTITION_BYTES
@@ -340,8 +342,8 @@ impl Coordinator {
             .has_room_for_id(&Some(Arc::clone(user)), ENTRY_BYTES + id.len())
     }
 
-    fn note_wanted(&mut self, id: &str, request: &Request) {
-        if let Request::Enlist {
+    fn note_wanted(&mut self, id: &str, request: &TransactionRequest) {
+        if let TransactionRequest::Enlist {
             producer, partitions, ..
         } = request
             && let Some(entry) = self.entries.get(id)
@@ -356,11 +358,11 @@ impl Coordinator {
         }
     }
 
-    fn begin(&mut self, id: &str, transition: Transition) -> Step {
+    fn begin(&mut self, id: &str, transition: Transition) -> TransactionStep {
         match transition {
-            Transition::None(producer) => Step::Respond(producer),
-            Transition::Wait => Step::Wait,
-            Transition::NeedsProducerId => Step::NeedsProducerId,
+            Transition::None(producer) => TransactionStep::Respond(producer),
+            Transition::Wait => TransactionStep::Wait,
+            Transition::NeedsProducerId => TransactionStep::NeedsProducerId,
             Transition::Fence(next) => self.write(id, Some(next), None),
             Transition::To(next) => {
                 let then = Some(next.next_producer());
@@ -369,7 +371,7 @@ impl Coordinator {
         }
     }
 
-    fn write(&mut self, id: &str, mut next: Option<Transaction>, then: Option<Producer>) -> Step {
+    fn write(&mut self, id: &str, mut next: Option<Transaction>, then: Option<Producer>) -> TransactionStep {
         let mut wanted = Partitions::default();
         self.update(id, |entry| wanted = std::mem::take(&mut entry.wanted));
         // A partition that is left out here is added, or refused, when its request is handled
@@ -381,7 +383,7 @@ impl Coordinator {
         }
         let value = next.as_ref().map(records::value);
         self.set_in_flight(id, next);
-        Step::Write { value, then }
+        TransactionStep::Write { value, then }
     }
 
     /// Notes the state in the record that the driver appends next; `None` removes the id.
@@ -399,19 +401,19 @@ impl Coordinator {
     }
 
     /// Changes an entry, and keeps its deadline and charge in step. One without a state is removed.
-    fn update(&mut self, id: &str, change: impl FnOnce(&mut Entry)) {
+    fn update(&mut self, id: &str, change: impl FnOnce(&mut TransactionSlot)) {
         let (id, mut entry, before) = match self.entries.remove_entry(id) {
             Some((id, entry)) => {
                 let charge = entry.charge(&id, &self.config);
                 (id, entry, charge)
             }
-            None => (id.into(), Entry::default(), Charge::default()),
+            None => (id.into(), TransactionSlot::default(), Charge::default()),
         };
         if let Some(deadline) = entry.deadline(&self.config) {
             let was_listed = self.deadlines.remove(&(deadline, Rc::clone(&id)));
             assert!(was_listed, "the deadline {deadline} of {id:?} is not listed");
         }
-        let state = |entry: &Entry| entry.current.as_ref().map(|t| t.state);
+        let state = |entry: &TransactionSlot| entry.current.as_ref().map(|t| t.state);
         let had_ended = matches!(state(&entry), Some(Prepare(_) | Complete(_)));
         change(&mut entry);
         entry.is_reused |= had_ended && state(&entry) == Some(Ongoing);

@@ -17,10 +17,10 @@ mod totals;
 mod transitions;
 
 pub use self::{
-    coordinator::{Coordinator, Step},
+    coordinator::{Coordinator, TransactionStep},
     error::TransactionError,
     filter::{Filter, IdPattern, PatternError},
     state::{Partitions, Producer, Transaction, TransactionState},
     totals::Totals,
-    transitions::{PARTITIONS_MAX, Request, TransactionConfig},
+    transitions::{PARTITIONS_MAX, TransactionConfig, TransactionRequest},
 };

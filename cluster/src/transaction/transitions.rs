@@ -34,7 +34,7 @@ pub struct TransactionConfig {
 
 /// A request about one transactional id.
 #[derive(Clone, Debug)]
-pub enum Request {
+pub enum TransactionRequest {
     /// InitProducerId: fences earlier producers, and aborts their transaction.
     Init {
         /// `transaction.timeout.ms`.
@@ -97,12 +97,12 @@ pub(super) struct Inputs {
 /// Decides a request. `current` is `None` for an unknown transactional id.
 pub(super) fn decide(
     current: Option<&Transaction>,
-    request: &Request,
+    request: &TransactionRequest,
     inputs: Inputs,
 ) -> Result<Transition, TransactionError> {
     let Some(current) = current else {
         return match request {
-            Request::Init {
+            TransactionRequest::Init {
                 timeout_ms, expected, ..
             } => Ok(initialized(inputs.first_producer(), *expected, *timeout_ms, inputs)),
             _ => Err(TransactionError::UnknownProducer),
@@ -115,22 +115,22 @@ pub(super) fn decide(
         return Ok(abort);
     }
     match request {
-        Request::Init {
+        TransactionRequest::Init {
             timeout_ms, expected, ..
         } => init(current, *timeout_ms, *expected, inputs),
-        Request::Enlist {
+        TransactionRequest::Enlist {
             producer,
             partitions,
             bumps_epoch,
         } => enlist(current, *producer, partitions, *bumps_epoch, inputs.now),
-        Request::Verify { producer, partitions } => {
+        TransactionRequest::Verify { producer, partitions } => {
             check_producer(current, *producer)?;
             match current.partitions.contains_all(partitions) {
                 true => Ok(Transition::None(*producer)),
                 false => Err(TransactionError::NotEnlisted),
             }
         }
-        Request::End {
+        TransactionRequest::End {
             producer,
             outcome,
             bumps_epoch,

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use millrace_cluster::group::assignors::{Assignment, Assignor, Input, Member, Topic, assign_shared};
+use millrace_cluster::group::assignors::{Assignment, Assignor, Input, SubscribedTopic, Subscriber, assign_shared};
 use uuid::Uuid;
 
 type Partition = (Uuid, i32);
@@ -50,7 +50,7 @@ fn random_group(seed: u64, shape: Shape) -> Input {
     let mut input = Input::default();
     let topics = 1 + random.below(shape.topics);
     for n in (0..topics).rev() {
-        let mut topic = Topic::new(id(n), random.below(shape.partitions + 1) as i32);
+        let mut topic = SubscribedTopic::new(id(n), random.below(shape.partitions + 1) as i32);
         for _ in (0..topic.partitions).filter(|_| shape.has_racks) {
             topic.racks.push((0..random.below(3)).map(|_| random.rack()).collect());
         }
@@ -58,10 +58,10 @@ fn random_group(seed: u64, shape: Shape) -> Input {
     }
     for n in 0..=random.below(shape.members) {
         let subscribed = (0..=topics).filter(|_| shape.is_equal || random.below(5) < 2).map(id);
-        let mut member = Member {
+        let mut member = Subscriber {
             id: format!("m{n:02}"),
             topics: subscribed.collect(),
-            ..Member::default()
+            ..Subscriber::default()
         };
         member.rack = (shape.has_racks && random.below(6) > 0).then(|| random.rack());
         let greed = random.below(6);
@@ -76,14 +76,14 @@ fn random_group(seed: u64, shape: Shape) -> Input {
 
 fn plain_group(partitions: &[i32], members: usize) -> Input {
     let topics: Arc<[Uuid]> = (0..partitions.len()).map(id).collect();
-    let member = |n| Member {
+    let member = |n| Subscriber {
         id: format!("m{n:05}"),
         topics: Arc::clone(&topics),
-        ..Member::default()
+        ..Subscriber::default()
     };
     Input {
         topics: (partitions.iter().zip(0..))
-            .map(|(p, n)| Topic::new(id(n), *p))
+            .map(|(p, n)| SubscribedTopic::new(id(n), *p))
             .collect(),
         members: (0..members).map(member).collect(),
     }
@@ -94,7 +94,7 @@ fn partitions(assignment: &Assignment) -> impl Iterator<Item = Partition> {
 }
 
 fn subscribed(input: &Input) -> Vec<Partition> {
-    let is_wanted = |topic: &&Topic| input.members.iter().any(|m| m.topics.contains(&topic.id));
+    let is_wanted = |topic: &&SubscribedTopic| input.members.iter().any(|m| m.topics.contains(&topic.id));
     let wanted = input.topics.iter().filter(is_wanted);
     let mut all: Vec<_> = wanted.flat_map(|t| (0..t.partitions).map(|p| (t.id, p))).collect();
     all.sort_unstable();
@@ -128,7 +128,7 @@ fn adopt(input: &mut Input, target: &[Assignment]) {
 
 fn moved(input: &Input, target: &[Assignment]) -> usize {
     let had =
-        |member: &Member, (topic, index): &Partition| member.assigned.get(topic).is_some_and(|p| p.contains(index));
+        |member: &Subscriber, (topic, index): &Partition| member.assigned.get(topic).is_some_and(|p| p.contains(index));
     let each = input.members.iter().zip(target);
     each.map(|(m, now)| partitions(now).filter(|p| !had(m, p)).count())
         .sum()
@@ -315,7 +315,7 @@ fn in_a_share_group_no_member_and_no_assignable_partition_is_idle() {
             ..EQUAL
         };
         let mut input = random_group(seed, shape);
-        let ready = |topic: &Topic| (topic.id, (0..topic.partitions).filter(|p| p % 5 != 3).collect());
+        let ready = |topic: &SubscribedTopic| (topic.id, (0..topic.partitions).filter(|p| p % 5 != 3).collect());
         let assignable: Assignment = input.topics.iter().map(ready).collect();
         let target = assign_shared(&input, &assignable);
         let holders = holders(&input, &target);

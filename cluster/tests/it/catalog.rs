@@ -2,7 +2,7 @@
 
 use millrace_cluster::metadata::{
     ConfigResource, Delta, Image, MetadataRecord, NodeId, PartitionImage,
-    tier::{Catalog, ObjectId, Part, Role},
+    tier::{Catalog, ObjectId, Role, TierPart},
 };
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
@@ -21,7 +21,7 @@ const GOLDEN: &str = "tier 7 105 110 130\n2@100 4@120\n\
 
 /// Appends an object with ten offsets.
 fn upload(catalog: &mut Catalog, base: i64, epoch: i32) {
-    let mut part = Part::default();
+    let mut part = TierPart::default();
     (part.id, part.base, part.end) = (ObjectId::new(1, 3, u64::MAX), Offset(base), Offset(base + 10));
     (part.bytes, part.index_bytes, part.max_timestamp, part.appended_ms) = (1000, 50, base + 10, 9);
     let (epoch, start) = (LeaderEpoch(epoch), Offset(base));
@@ -34,7 +34,7 @@ fn sample() -> Catalog {
     for (base, epoch) in [(100, 2), (110, 2), (120, 4)] {
         upload(&mut catalog, base, epoch);
     }
-    let page = Part::page(ObjectId::new(0, 1, 5), 77, &catalog.parts[..2]);
+    let page = TierPart::page(ObjectId::new(0, 1, 5), 77, &catalog.parts[..2]);
     catalog.parts.splice(..2, [page]);
     catalog.delete_below(Offset(105));
     (catalog.generation, catalog.released) = (7, Offset(110));
@@ -120,7 +120,7 @@ fn a_catalog_of_100_000_objects_stays_small() {
             last_page.extend(recent);
             catalog
                 .parts
-                .splice(parts, [Part::page(ObjectId::default(), 0, &last_page)]);
+                .splice(parts, [TierPart::page(ObjectId::default(), 0, &last_page)]);
         }
     }
     assert_eq!((catalog.objects(), catalog.bytes()), (100_000, 100_000_000));

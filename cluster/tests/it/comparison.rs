@@ -12,7 +12,7 @@ use millrace_cluster::{
     },
     replica::{
         CommitRule, Next, Replica, Request, Timing, Verdict, Wait,
-        follower::{self, Decision, Log},
+        follower::{self, Decision, FollowerLog},
         message::{FollowerStatus, LogEnds, Order},
     },
 };
@@ -56,8 +56,8 @@ fn epochs() -> EpochCache {
     epochs
 }
 
-fn log(epochs: &EpochCache) -> Log<'_> {
-    Log {
+fn log(epochs: &EpochCache) -> FollowerLog<'_> {
+    FollowerLog {
         log_start: Offset(0),
         log_end: END,
         durable_end: END,

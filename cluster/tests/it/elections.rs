@@ -9,7 +9,7 @@ use millrace_cluster::{
     metadata::{NodeId, PartitionImage},
     replica::{
         CommitRule, Next, Replica, Timing, Verdict, Wait,
-        follower::Log,
+        follower::FollowerLog,
         message::{FollowerStatus, LogEnds},
     },
 };
@@ -20,7 +20,7 @@ const EPOCH: LeaderEpoch = LeaderEpoch(5);
 const COMMITTED: i64 = 10;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum ProcessState {
     Running,
     Restarted,
     Down,
@@ -31,18 +31,23 @@ enum State {
 struct Disk {
     is_holder: bool,
     end: i64,
-    state: State,
+    state: ProcessState,
 }
 
 impl Disk {
     fn all() -> Vec<Self> {
-        let states = [State::Running, State::Restarted, State::Down, State::Failed];
+        let states = [
+            ProcessState::Running,
+            ProcessState::Restarted,
+            ProcessState::Down,
+            ProcessState::Failed,
+        ];
         let with_end = |end| states.map(|state| [true, false].map(|is_holder| Self { is_holder, end, state }));
         (COMMITTED - 1..=COMMITTED + 1).flat_map(with_end).flatten().collect()
     }
 
     fn runs(self) -> bool {
-        matches!(self.state, State::Running | State::Restarted)
+        matches!(self.state, ProcessState::Running | ProcessState::Restarted)
     }
 }
 
@@ -58,13 +63,13 @@ fn verdict(copies: &[Disk], slack: usize, wait: Wait) -> Verdict {
     };
     let (lag_ms, gap_grace_ms) = (1_000, 0);
     let mut replica = Replica::new(NodeId(0), Timing { lag_ms, gap_grace_ms });
-    if copies[0].state == State::Restarted {
+    if copies[0].state == ProcessState::Restarted {
         replica.distrust_log();
     }
     replica.assign(&image, 2, CommitRule::new(slack, slack > 0), 0);
     let (mut epochs, log_start, log_end) = (EpochCache::default(), Offset(0), Offset(copies[0].end));
     epochs.note(LeaderEpoch(3), log_start);
-    let log = Log {
+    let log = FollowerLog {
         log_start,
         log_end,
         durable_end: log_end,
@@ -72,11 +77,11 @@ fn verdict(copies: &[Disk], slack: usize, wait: Wait) -> Verdict {
     };
     assert!(replica.begin_leading(EPOCH, log, Offset(0), 0));
     let leader = replica.leader_mut().expect("it is elected");
-    for (node, copy) in nodes().skip(1).filter(|(_, copy)| copy.state != State::Down) {
+    for (node, copy) in nodes().skip(1).filter(|(_, copy)| copy.state != ProcessState::Down) {
         let Some(Next::Order { round, .. }) = leader.next(node) else {
             panic!("node {node} is not probed");
         };
-        let is_doubted = copy.state == State::Restarted;
+        let is_doubted = copy.state == ProcessState::Restarted;
         let ends = LogEnds {
             log_end: Offset(copy.end),
             durable_end: Offset(if is_doubted { -1 } else { copy.end }),
@@ -91,7 +96,7 @@ fn verdict(copies: &[Disk], slack: usize, wait: Wait) -> Verdict {
     }
     replica.verdict(
         &image,
-        |node| copies[node.0 as usize].state != State::Down,
+        |node| copies[node.0 as usize].state != ProcessState::Down,
         wait,
         60_000,
     )
@@ -103,7 +108,7 @@ fn check(copies: &[Disk], slack: usize) -> bool {
     // A disk loses records only while its broker is not running.
     let bad_disks = lacking().count().saturating_sub(slack);
     let has_sound_copy = copies.iter().any(|copy| copy.end >= COMMITTED);
-    if lacking().filter(|copy| copy.state == State::Running).count() > slack || !has_sound_copy {
+    if lacking().filter(|copy| copy.state == ProcessState::Running).count() > slack || !has_sound_copy {
         return false;
     }
     for wait in [Wait::Briefly, Wait::Always] {

@@ -24,7 +24,7 @@ const NOBODY: Caller<'static> = Caller {
 };
 
 #[derive(Clone, Debug)]
-enum Entry {
+enum LoggedRecord {
     Record(Option<Producer>, Bytes, Option<Bytes>),
     Marker(i64, Outcome),
 }
@@ -32,7 +32,7 @@ enum Entry {
 /// A coordinator and its log. All offsets are of the topic `t`.
 struct Story {
     groups: Coordinator,
-    log: Vec<Entry>,
+    log: Vec<LoggedRecord>,
 }
 
 fn empty() -> Coordinator {
@@ -61,12 +61,14 @@ fn at(offset: i64) -> Committed {
 }
 
 impl Story {
-    fn loaded(log: &[Entry]) -> Self {
+    fn loaded(log: &[LoggedRecord]) -> Self {
         let mut groups = empty();
         for entry in log {
             match entry {
-                Entry::Record(producer, key, value) => assert!(groups.load_stored(*producer, key, value.as_deref(), 0)),
-                Entry::Marker(producer_id, outcome) => groups.load_marker(*producer_id, *outcome),
+                LoggedRecord::Record(producer, key, value) => {
+                    assert!(groups.load_stored(*producer, key, value.as_deref(), 0))
+                }
+                LoggedRecord::Marker(producer_id, outcome) => groups.load_marker(*producer_id, *outcome),
             }
         }
         groups.loaded(0);
@@ -80,7 +82,7 @@ impl Story {
             records::offset_key(group, "t", partition),
             records::offset_value(&offset),
         );
-        self.log.push(Entry::Record(producer, key, Some(value)));
+        self.log.push(LoggedRecord::Record(producer, key, Some(value)));
         match producer {
             Some(producer) => self.groups.pend(group, producer, &[("t".into(), partition, offset)], 0),
             None => self.groups.committed(group, "t", partition, offset, 0),
@@ -89,7 +91,7 @@ impl Story {
     }
 
     fn end(&mut self, producer_id: i64, outcome: Outcome) {
-        self.log.push(Entry::Marker(producer_id, outcome));
+        self.log.push(LoggedRecord::Marker(producer_id, outcome));
         self.groups.end_transaction(producer_id, outcome);
         self.drain();
     }
@@ -100,18 +102,24 @@ impl Story {
         assert_eq!(self.groups.taken(), GroupMemory { members, offsets });
         while let Some(output) = self.groups.poll_output() {
             if let Output::Persist { records, .. } = output {
-                let entries = records.into_iter().map(|(key, value)| Entry::Record(None, key, value));
+                let entries = records
+                    .into_iter()
+                    .map(|(key, value)| LoggedRecord::Record(None, key, value));
                 self.log.extend(entries);
             }
         }
     }
 
-    fn snapshot(&self) -> Vec<Entry> {
+    fn snapshot(&self) -> Vec<LoggedRecord> {
         let ids = self.groups.ids();
         let pending = self.groups.snapshot_transactions(&ids).into_iter();
         let batches = [(None, self.groups.snapshot(&ids))].into_iter();
         (batches.chain(pending.map(|(producer, records)| (Some(producer), records))))
-            .flat_map(|(producer, records)| records.into_iter().map(move |(k, v)| Entry::Record(producer, k, v)))
+            .flat_map(|(producer, records)| {
+                records
+                    .into_iter()
+                    .map(move |(k, v)| LoggedRecord::Record(producer, k, v))
+            })
             .collect()
     }
 
@@ -257,7 +265,7 @@ fn a_producer_that_names_a_member_commits_only_in_its_generation() {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Step {
+enum GroupAction {
     Write(Option<i64>, &'static str, i32),
     End(i64, bool),
     DeleteOffset(&'static str, i32),
@@ -268,15 +276,15 @@ enum Step {
     Snapshot,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = GroupAction> {
     let group = || prop::sample::select(&["g", "h"][..]);
     prop_oneof![
-        8 => (prop::option::weighted(0.8, 0..3_i64), group(), 0..2).prop_map(|(p, g, n)| Step::Write(p, g, n)),
-        3 => (0..3_i64, any::<bool>()).prop_map(|(producer_id, commits)| Step::End(producer_id, commits)),
-        1 => (group(), 0..2).prop_map(|(group, partition)| Step::DeleteOffset(group, partition)),
-        1 => group().prop_map(Step::DeleteGroup),
-        2 => (0..10_usize).prop_map(Step::CutSnapshot),
-        1 => Just(Step::Snapshot),
+        8 => (prop::option::weighted(0.8, 0..3_i64), group(), 0..2).prop_map(|(p, g, n)| GroupAction::Write(p, g, n)),
+        3 => (0..3_i64, any::<bool>()).prop_map(|(producer_id, commits)| GroupAction::End(producer_id, commits)),
+        1 => (group(), 0..2).prop_map(|(group, partition)| GroupAction::DeleteOffset(group, partition)),
+        1 => group().prop_map(GroupAction::DeleteGroup),
+        2 => (0..10_usize).prop_map(GroupAction::CutSnapshot),
+        1 => Just(GroupAction::Snapshot),
     ]
 }
 
@@ -291,30 +299,30 @@ proptest! {
         let mut model = BTreeMap::<(&str, i32), Vec<(i64, Option<i64>)>>::new();
         for (offset, step) in (0..).zip(steps) {
             match step {
-                Step::Write(producer_id, group, partition) => {
+                GroupAction::Write(producer_id, group, partition) => {
                     story.write(producer_id, group, partition, at(offset));
                     model.entry((group, partition)).or_default().push((offset, producer_id));
                 }
-                Step::End(producer_id, commits) => {
+                GroupAction::End(producer_id, commits) => {
                     story.end(producer_id, if commits { Outcome::Commit } else { Outcome::Abort });
                     for written in model.values_mut() {
                         written.retain(|(_, open)| commits || *open != Some(producer_id));
                         written.iter_mut().for_each(|(_, open)| *open = open.filter(|id| *id != producer_id));
                     }
                 }
-                Step::DeleteOffset(group, partition) => {
+                GroupAction::DeleteOffset(group, partition) => {
                     _ = story.groups.delete_offsets(group, &[("t".into(), partition)]);
                     model.remove(&(group, partition));
                 }
-                Step::DeleteGroup(group) => {
+                GroupAction::DeleteGroup(group) => {
                     _ = story.groups.delete(group);
                     model.retain(|(id, _), _| *id != group);
                 }
-                Step::CutSnapshot(count) => {
+                GroupAction::CutSnapshot(count) => {
                     story.log.extend(story.snapshot().into_iter().take(count));
                     story = Story::loaded(&story.log);
                 }
-                Step::Snapshot => story = Story::loaded(&story.snapshot()),
+                GroupAction::Snapshot => story = Story::loaded(&story.snapshot()),
             }
             story.drain();
             for (group, partition) in [("g", 0), ("g", 1), ("h", 0), ("h", 1)] {

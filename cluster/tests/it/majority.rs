@@ -9,7 +9,7 @@ use millrace_cluster::{
     metadata::{Image, MetadataRecord, NodeId, PartitionImage, RECOVERY_LEVEL, record},
     replica::{
         CommitRule, Leader, Next, Replica, Request, Stragglers, Timing, Verdict, Wait,
-        follower::{Decision, Log},
+        follower::{Decision, FollowerLog},
         message::{FollowerStatus, LogEnds, Order},
     },
 };
@@ -55,8 +55,8 @@ fn epochs() -> EpochCache {
     epochs
 }
 
-fn log(epochs: &EpochCache) -> Log<'_> {
-    Log {
+fn log(epochs: &EpochCache) -> FollowerLog<'_> {
+    FollowerLog {
         log_start: Offset(0),
         log_end: Offset(END),
         durable_end: Offset(END),

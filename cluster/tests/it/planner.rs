@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use millrace_cluster::{
     metadata::NodeId,
     planner::{
-        Log, Move, Obstacle, Partition, Plan, Usage, Window,
+        LogUsage, Move, Obstacle, Plan, PlannedPartition, Usage, Window,
         placement::{Place, spread},
         racks::Racks,
     },
@@ -55,7 +55,7 @@ impl Cluster {
             .zip(self.used())
             .map(|(capacity, used)| capacity.saturating_sub(used) * GIB);
         usage.free_bytes = (0..).zip(free).collect();
-        let mut logs = vec![Log::default(); self.sizes.len()];
+        let mut logs = vec![LogUsage::default(); self.sizes.len()];
         logs.iter_mut()
             .zip(&self.sizes)
             .for_each(|(log, size)| log.bytes = size * GIB);
@@ -64,7 +64,7 @@ impl Cluster {
     }
 
     fn plan(&self, usage: &Usage) -> Plan {
-        let partitions = self.replicas.iter().cloned().map(Partition::on).collect();
+        let partitions = self.replicas.iter().cloned().map(PlannedPartition::on).collect();
         Plan::new(self.places.clone(), vec![("t".into(), partitions)], usage)
     }
 
@@ -209,7 +209,7 @@ fn a_resize_adds_replicas_where_they_fit_and_drops_them_from_the_fullest_disk() 
 fn no_replica_in_sync_is_dropped_for_one_that_is_down() {
     // Nodes 0 and 3 share a rack.
     let places = Cluster::new(&[1; 4], 3, 4, 4, &[]).places;
-    let mut partition = Partition::on((0..4).map(NodeId).collect());
+    let mut partition = PlannedPartition::on((0..4).map(NodeId).collect());
     partition.lagging = vec![NodeId(1), NodeId(2)];
     let mut plan = Plan::new(places, vec![("t".into(), vec![partition])], &Usage::default());
     let error = plan.resize("t", 2).expect_err("one sound copy would be left");

@@ -27,7 +27,7 @@ impl Rng {
     }
 }
 
-struct Member {
+struct QuorumNode {
     quorum: Option<Quorum>,
     /// Number of its folder, 0 for one that has not begun.
     directory: u8,
@@ -41,7 +41,7 @@ struct Member {
 struct Cluster {
     rng: Rng,
     now: i64,
-    members: Vec<Member>,
+    members: Vec<QuorumNode>,
     /// Arrival time, from, to, bytes.
     network: Vec<(i64, i32, i32, Vec<u8>)>,
     cut: BTreeSet<(i32, i32)>,
@@ -102,7 +102,7 @@ impl Cluster {
             voters_proposed: 0,
         };
         for node in 0..=voters {
-            cluster.members.push(Member {
+            cluster.members.push(QuorumNode {
                 quorum: None,
                 directory: 1,
                 generation: (node < voters).then_some(0),
@@ -168,7 +168,7 @@ impl Cluster {
     /// Everybody is up with the same metadata, and votes if that says so: a disk more or less is no
     /// loss.
     fn is_whole(&self) -> bool {
-        let version = |m: &Member| m.quorum.as_ref().map(|q| q.image().version);
+        let version = |m: &QuorumNode| m.quorum.as_ref().map(|q| q.image().version);
         let are_equal = self.members.windows(2).all(|two| version(&two[0]) == version(&two[1]));
         are_equal
             && self.members.iter().all(|m| {
@@ -467,7 +467,7 @@ fn a_leader_with_a_slow_disk_stays_leader() {
     let mut cluster = Cluster::new(1, 3);
     cluster.run(2_000);
     let leader = |cluster: &Cluster| {
-        let leads = |m: &Member| m.quorum.as_ref().is_some_and(Quorum::is_leader);
+        let leads = |m: &QuorumNode| m.quorum.as_ref().is_some_and(Quorum::is_leader);
         let leader = cluster.members.iter().position(leads).expect("one leads") as i32;
         let term = cluster.members[leader as usize].quorum.as_ref().map(Quorum::term);
         (leader, term)

@@ -6,7 +6,7 @@ use millrace_cluster::{
     metadata::{NodeId, PartitionImage},
     replica::{
         Assignment, CommitRule, Leader, Next, Replica, ReplicaError, Stragglers, Timing,
-        follower::Log,
+        follower::FollowerLog,
         message::{FollowerStatus, LogEnds, Order},
     },
 };
@@ -235,10 +235,10 @@ const TIMING: Timing = Timing {
 };
 
 /// A log of one epoch that is durable to its end.
-fn with_log<T>(end: i64, decide: impl FnOnce(Log<'_>) -> T) -> T {
+fn with_log<T>(end: i64, decide: impl FnOnce(FollowerLog<'_>) -> T) -> T {
     let mut epochs = EpochCache::default();
     epochs.note(LeaderEpoch(1), Offset(0));
-    decide(Log {
+    decide(FollowerLog {
         log_start: Offset(0),
         log_end: Offset(end),
         durable_end: Offset(end),

@@ -9,7 +9,7 @@ use millrace_cluster::{
         ConfigResource, Image, MetadataRecord, NodeId, PartitionImage,
         delegation_token::DelegationToken,
         link::{Link, Phase, Spec},
-        load::Load,
+        load::NodeLoad,
         points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
         restore::Access,
         rows::{self, Owned, True},
@@ -75,7 +75,7 @@ fn rows_keep_the_text_of_the_releases() {
         (rows::SAFE_DEFAULTS.set(true), "cluster/defaults safe true"),
         (rows::CHOSEN_VOTE.at(NodeId(4)).set(false), "cluster/votes 4 false"),
         (
-            rows::LOAD.at(NodeId(4)).set(Load::new(37, 1_000)),
+            rows::LOAD.at(NodeId(4)).set(NodeLoad::new(37, 1_000)),
             "cluster/load 4 37 1000",
         ),
         (

@@ -7,9 +7,9 @@ use millrace_cluster::share::{
     state::{
         BATCHES_MAX, Coordinator,
         DeliveryState::{self, Acknowledged, Archived, Archiving, Available},
-        ShareKey, StateBatch, StateError, Step, Stored, Summary, Update,
+        OperationStep, ShareKey, StateBatch, StateError, StoredState, Summary, Update,
         calls::{Answer, Operation},
-        records::{self, Change},
+        records::{self, StateChange},
     },
 };
 use millrace_engine::{
@@ -83,14 +83,14 @@ impl Logged {
         (logged, epoch)
     }
 
-    fn decide(&self, key: &ShareKey, operation: &Operation) -> Result<Step, StateError> {
+    fn decide(&self, key: &ShareKey, operation: &Operation) -> Result<OperationStep, StateError> {
         self.state.decide(key, operation, Offset(self.log.len() as i64), 1_000)
     }
 
-    fn finish(&mut self, key: &ShareKey, operation: &Operation, step: Step) -> Result<Answer, StateError> {
-        let change: Change = match step {
-            Step::Respond(answer) => return Ok(answer),
-            Step::Write(change) => change,
+    fn finish(&mut self, key: &ShareKey, operation: &Operation, step: OperationStep) -> Result<Answer, StateError> {
+        let change: StateChange = match step {
+            OperationStep::Respond(answer) => return Ok(answer),
+            OperationStep::Write(change) => change,
         };
         self.log.push(records::encode(key, &change));
         self.state.apply(key, change);
@@ -109,7 +109,7 @@ impl Logged {
         self.run_for(key, &Operation::Initialize { start_offset }).map(drop)
     }
 
-    fn read(&mut self, leader_epoch: i32) -> Result<Stored, StateError> {
+    fn read(&mut self, leader_epoch: i32) -> Result<StoredState, StateError> {
         match self.run_for(&jobs(), &Operation::Read { leader_epoch })? {
             Answer::Stored(stored) => Ok(stored),
             other => panic!("{other:?}"),
@@ -472,7 +472,7 @@ fn a_batch_of_dead_letters_stays_within_its_limit() {
 fn a_truncated_state_says_nothing_of_the_offsets_from_the_end_on() {
     let stored = |start_offset, runs: &[(i64, i64)]| {
         let accepted = |&(first, last): &(i64, i64)| batch(first, last, Acknowledged, 1);
-        Stored {
+        StoredState {
             state_epoch: 7,
             start_offset,
             batches: runs.iter().map(accepted).collect(),

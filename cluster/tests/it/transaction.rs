@@ -4,10 +4,11 @@ mod eviction;
 
 use bytes::Bytes;
 use millrace_cluster::transaction::{
-    Coordinator, Filter, IdPattern, PARTITIONS_MAX, Partitions, Producer, Request, Step, TransactionConfig,
+    Coordinator, Filter, IdPattern, PARTITIONS_MAX, Partitions, Producer, TransactionConfig,
     TransactionError::{self, Fenced, InvalidState, NoRoom, NotEnlisted, UnknownProducer},
+    TransactionRequest,
     TransactionState::{self, Complete, Empty, Ongoing, Prepare},
-    records,
+    TransactionStep, records,
 };
 use millrace_engine::{
     PartitionKey,
@@ -54,22 +55,22 @@ impl Broker {
         (broker, producer)
     }
 
-    fn send(&mut self, request: &Request) -> Response {
+    fn send(&mut self, request: &TransactionRequest) -> Response {
         self.send_as(ID, request)
     }
 
     /// Writes markers only when a request waits for them.
-    fn send_as(&mut self, id: &str, request: &Request) -> Response {
+    fn send_as(&mut self, id: &str, request: &TransactionRequest) -> Response {
         let mut unused = None;
         loop {
             match self.state.handle(id, request, unused.take(), self.now)? {
-                Step::Respond(producer) => return Ok(producer),
-                Step::Wait => self.mark(),
-                Step::NeedsProducerId => {
+                TransactionStep::Respond(producer) => return Ok(producer),
+                TransactionStep::Wait => self.mark(),
+                TransactionStep::NeedsProducerId => {
                     self.next_id += 1;
                     unused = Some(self.next_id);
                 }
-                Step::Write { value, then } => {
+                TransactionStep::Write { value, then } => {
                     self.write(id, value);
                     if let Some(producer) = then {
                         return Ok(producer);
@@ -97,7 +98,7 @@ impl Broker {
         let due: Vec<String> = self.state.due(self.now).map(str::to_owned).collect();
         for id in due {
             match self.state.handle_due(&id, None, self.now) {
-                Some(Step::Write { value, .. }) => self.write(&id, value),
+                Some(TransactionStep::Write { value, .. }) => self.write(&id, value),
                 other => panic!("{other:?}"),
             }
         }
@@ -133,29 +134,29 @@ fn partitions(indexes: impl IntoIterator<Item = u32>) -> Partitions {
     all
 }
 
-fn init(expected: Option<Producer>) -> Request {
-    Request::Init {
+fn init(expected: Option<Producer>) -> TransactionRequest {
+    TransactionRequest::Init {
         timeout_ms: TIMEOUT_MS,
         expected,
         user: "User:a".into(),
     }
 }
 
-fn enlist(producer: Producer, indexes: impl IntoIterator<Item = u32>) -> Request {
-    Request::Enlist {
+fn enlist(producer: Producer, indexes: impl IntoIterator<Item = u32>) -> TransactionRequest {
+    TransactionRequest::Enlist {
         producer,
         partitions: partitions(indexes),
         bumps_epoch: false,
     }
 }
 
-fn verify(producer: Producer, index: u32) -> Request {
+fn verify(producer: Producer, index: u32) -> TransactionRequest {
     let partitions = partitions([index]);
-    Request::Verify { producer, partitions }
+    TransactionRequest::Verify { producer, partitions }
 }
 
-fn end(producer: Producer, outcome: Outcome, version: u8) -> Request {
-    Request::End {
+fn end(producer: Producer, outcome: Outcome, version: u8) -> TransactionRequest {
+    TransactionRequest::End {
         producer,
         outcome,
         bumps_epoch: version == 2,
@@ -178,7 +179,10 @@ fn version_1_keeps_its_epoch_and_verifies_partitions() {
     assert_eq!(broker.send(&verify(p, 2)), Ok(p));
     assert_eq!(broker.send(&verify(p, 1)), Err(NotEnlisted));
     assert_eq!(broker.send(&end(p, Commit, 1)), Ok(p));
-    assert_eq!(broker.state.handle(ID, &verify(p, 2), None, broker.now), Ok(Step::Wait));
+    assert_eq!(
+        broker.state.handle(ID, &verify(p, 2), None, broker.now),
+        Ok(TransactionStep::Wait)
+    );
     assert_eq!(broker.send(&verify(p, 2)), Err(NotEnlisted));
     assert_eq!(broker.send(&end(p, Commit, 1)), Ok(p));
     assert_eq!(broker.send(&end(p, Abort, 1)), Err(InvalidState));
@@ -240,7 +244,10 @@ fn a_fence_that_was_not_written_bumps_the_epoch_once() {
     broker.send(&enlist(p, [0])).expect("it succeeds");
     for _ in 0..3 {
         let step = broker.state.handle(ID, &init(None), None, broker.now);
-        assert!(matches!(step, Ok(Step::Write { then: None, .. })), "{step:?}");
+        assert!(
+            matches!(step, Ok(TransactionStep::Write { then: None, .. })),
+            "{step:?}"
+        );
         broker.state.not_written(ID);
     }
     assert_eq!(broker.send(&init(None)), Ok(bumped(p, 2)));
@@ -306,12 +313,15 @@ fn the_producer_id_changes_when_its_epochs_are_used_up() {
 #[test]
 fn partitions_that_wait_share_one_record() {
     let (mut broker, p) = Broker::initialized();
-    let Ok(Step::Write { value, .. }) = broker.state.handle(ID, &enlist(p, [0]), None, broker.now) else {
+    let Ok(TransactionStep::Write { value, .. }) = broker.state.handle(ID, &enlist(p, [0]), None, broker.now) else {
         panic!("the first partition is written");
     };
     let (zombie, bytes) = (bumped(p, 5), broker.state.totals().bytes);
     for request in [enlist(p, [1]), enlist(p, [2]), enlist(zombie, [3]), verify(p, 0)] {
-        assert_eq!(broker.state.handle(ID, &request, None, broker.now), Ok(Step::Wait));
+        assert_eq!(
+            broker.state.handle(ID, &request, None, broker.now),
+            Ok(TransactionStep::Wait)
+        );
     }
     assert!(broker.state.totals().bytes > bytes, "they take memory while they wait");
     broker.write(ID, value);
@@ -354,7 +364,7 @@ fn limits_refuse_and_leave_room_for_others() {
         Err(TransactionError::TooManyPartitions)
     );
     assert_eq!(broker.current(), Empty);
-    let with_timeout = |timeout_ms, user: &str| Request::Init {
+    let with_timeout = |timeout_ms, user: &str| TransactionRequest::Init {
         timeout_ms,
         expected: None,
         user: user.into(),

@@ -23,7 +23,7 @@ pub enum IoDriver {
 
 /// Why a driver cannot run on this host.
 #[derive(Debug, thiserror::Error)]
-pub enum Refusal {
+pub enum DriverRefusal {
     /// The kernel, or a seccomp filter, refuses a system call.
     #[error("{call} failed: {source}")]
     Call {
@@ -59,9 +59,9 @@ impl IoDriver {
 
     /// Why this driver cannot run here. A process tries each driver once, so that all callers get the same answer.
     #[must_use]
-    pub fn refusal(self) -> Option<&'static Refusal> {
-        static OF_RING: LazyLock<Option<Refusal>> = LazyLock::new(|| try_out(Reactor::Ring).err());
-        static OF_GLOMMIO: LazyLock<Option<Refusal>> = LazyLock::new(|| try_out(Reactor::Glommio).err());
+    pub fn refusal(self) -> Option<&'static DriverRefusal> {
+        static OF_RING: LazyLock<Option<DriverRefusal>> = LazyLock::new(|| try_out(Reactor::Ring).err());
+        static OF_GLOMMIO: LazyLock<Option<DriverRefusal>> = LazyLock::new(|| try_out(Reactor::Glommio).err());
         match self.reactor()? {
             Reactor::Ring => OF_RING.as_ref(),
             Reactor::Glommio => OF_GLOMMIO.as_ref(),
@@ -143,12 +143,12 @@ pub(crate) fn new_ring(reactor: Reactor) -> io::Result<IoUring> {
 }
 
 /// Makes all three system calls of io_uring, because a filter may refuse any of them.
-fn try_out(reactor: Reactor) -> Result<(), Refusal> {
-    let failed = |call| move |source| Refusal::Call { call, source };
+fn try_out(reactor: Reactor) -> Result<(), DriverRefusal> {
+    let failed = |call| move |source| DriverRefusal::Call { call, source };
     let is_unknown = |error: &io::Error| error.kind() == io::ErrorKind::InvalidInput;
     let mut ring = match new_ring(reactor) {
         Err(error) if reactor == Reactor::Ring && is_unknown(&error) => {
-            return Err(Refusal::OldKernel { needed: "6.1" });
+            return Err(DriverRefusal::OldKernel { needed: "6.1" });
         }
         made => made.map_err(failed("io_uring_setup"))?,
     };
@@ -157,7 +157,7 @@ fn try_out(reactor: Reactor) -> Result<(), Refusal> {
         Err(error) if !is_unknown(&error) => return Err(failed("io_uring_register")(error)),
         // Linux 5.8 has added this operation.
         Ok(()) if probe.is_supported(opcode::Tee::CODE) => {}
-        _ => return Err(Refusal::OldKernel { needed: "5.8" }),
+        _ => return Err(DriverRefusal::OldKernel { needed: "5.8" }),
     }
     // SAFETY: an operation that does nothing refers to no memory.
     let pushed = unsafe { ring.submission().push(&opcode::Nop::new().build()) };
@@ -165,7 +165,7 @@ fn try_out(reactor: Reactor) -> Result<(), Refusal> {
     ring.submit_and_wait(1).map_err(failed("io_uring_enter"))?;
     match getrlimit(Resource::Memlock).current {
         Some(limit) if reactor == Reactor::Glommio && limit < GLOMMIO_MEMLOCK_MIN => {
-            Err(Refusal::LockedMemory { limit })
+            Err(DriverRefusal::LockedMemory { limit })
         }
         _ => Ok(()),
     }

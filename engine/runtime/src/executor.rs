@@ -35,7 +35,7 @@ const SLICE: Duration = Duration::from_micros(200);
 const TASKS: usize = 8;
 
 /// Tasks of one priority that can run.
-struct Queue {
+struct RunQueue {
     ready: RefCell<VecDeque<Runnable>>,
     /// Parts of the time that it gets if both have tasks.
     shares: u64,
@@ -43,7 +43,7 @@ struct Queue {
     used: Cell<u64>,
 }
 
-impl Queue {
+impl RunQueue {
     fn new(shares: u64) -> Self {
         Self {
             ready: RefCell::default(),
@@ -71,8 +71,8 @@ pub(crate) struct Executor {
     pub(crate) remote: Arc<Remote>,
     /// These tasks begin each slice of `normal`, and their time counts for that queue.
     urgent: RefCell<VecDeque<Runnable>>,
-    normal: Queue,
-    background: Queue,
+    normal: RunQueue,
+    background: RunQueue,
     /// The priority that new tasks inherit, which is never urgent.
     current: Cell<Priority>,
     /// The task that ran last lets others run first.
@@ -218,8 +218,8 @@ impl Executor {
             watches: SpinWaits::default(),
             remote,
             urgent: RefCell::default(),
-            normal: Queue::new(1000),
-            background: Queue::new(200),
+            normal: RunQueue::new(1000),
+            background: RunQueue::new(200),
             current: Cell::new(Priority::Normal),
             has_yielded: Cell::new(false),
             helpers: Helpers::start(&format!("{}-helper", settings.name), &settings.helper_cores)?,
@@ -492,7 +492,7 @@ mod tests {
     #[test]
     fn the_shortest_turns_are_charged_by_their_shares() {
         for nanos in [1, 30, 999, 50_001] {
-            let charged = [1000, 200].map(|shares| Queue::new(shares).charge(Duration::from_nanos(nanos)));
+            let charged = [1000, 200].map(|shares| RunQueue::new(shares).charge(Duration::from_nanos(nanos)));
             assert_eq!(charged, [nanos, 5 * nanos]);
         }
     }

@@ -20,7 +20,7 @@ mod timers;
 mod watch;
 pub mod writers;
 
-pub use choice::{IoDriver, Reactor, Refusal};
+pub use choice::{DriverRefusal, IoDriver, Reactor};
 pub use cores::set_of;
 pub use executor::{
     Builder, Task, block_on, busy, spawn, spawn_background, spawn_blocking, spawn_disk_call, spawn_urgent, turn_time,

@@ -19,7 +19,7 @@ const CANCELLED_SLACK: usize = 64;
 
 /// Wakers by the time when they are due. A timer allocates only if there have never been as many.
 #[derive(Default)]
-pub(crate) struct Timers(RefCell<Queue>);
+pub(crate) struct Timers(RefCell<TimerQueue>);
 
 impl Timers {
     /// When the first timer is due.
@@ -50,34 +50,34 @@ impl Timers {
 struct Timer {
     due: Instant,
     id: u64,
-    /// The timer's place in [`Queue::waiting`], which later timers reuse.
+    /// The timer's place in [`TimerQueue::waiting`], which later timers reuse.
     slot: usize,
 }
 
 impl Timer {
-    fn is_in(self, waiting: &Slab<Waiting>) -> bool {
+    fn is_in(self, waiting: &Slab<TimerWaker>) -> bool {
         waiting.get(self.slot).is_some_and(|found| found.id == self.id)
     }
 }
 
-struct Waiting {
+struct TimerWaker {
     id: u64,
     waker: Waker,
 }
 
 /// Invariant: the first timer of the heap is not cancelled.
 #[derive(Default)]
-struct Queue {
+struct TimerQueue {
     heap: BinaryHeap<Reverse<Timer>>,
-    waiting: Slab<Waiting>,
+    waiting: Slab<TimerWaker>,
     last_id: u64,
 }
 
-impl Queue {
+impl TimerQueue {
     fn insert(&mut self, due: Instant, waker: Waker) -> Timer {
         self.last_id += 1;
         let id = self.last_id;
-        let slot = self.waiting.insert(Waiting { id, waker });
+        let slot = self.waiting.insert(TimerWaker { id, waker });
         let timer = Timer { due, id, slot };
         self.heap.push(Reverse(timer));
         timer
@@ -166,7 +166,7 @@ mod tests {
         #[test]
         fn timers_fire_in_order_unless_cancelled(steps in vec((0..4, 0..50u64, any::<Index>()), 0..300)) {
             let start = Instant::now();
-            let mut queue = Queue::default();
+            let mut queue = TimerQueue::default();
             let mut all = Vec::new();
             let mut live = BTreeSet::<Timer>::new();
             for (step, ms, index) in steps {
@@ -189,7 +189,7 @@ mod tests {
     #[test]
     fn cancelled_timers_do_not_pile_up_behind_a_live_one() {
         let start = Instant::now();
-        let mut queue = Queue::default();
+        let mut queue = TimerQueue::default();
         queue.insert(start, Waker::noop().clone());
         for _ in 0..1_000 {
             let timer = queue.insert(start + Duration::from_secs(30), Waker::noop().clone());

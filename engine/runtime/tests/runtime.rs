@@ -424,7 +424,7 @@ fn tasks_are_dropped_with_their_executor() {
 
 /// What a task does with a file of many blocks.
 #[derive(Clone, Debug)]
-enum Step {
+enum FileAction {
     Write {
         block: usize,
         blocks: usize,
@@ -446,18 +446,18 @@ enum Step {
 
 const BLOCKS: usize = 64;
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = FileAction> {
     let place = || (0..BLOCKS, 1..8_usize);
     prop_oneof![
-        (place(), any::<u8>(), any::<bool>()).prop_map(|((block, blocks), byte, is_durable)| Step::Write {
+        (place(), any::<u8>(), any::<bool>()).prop_map(|((block, blocks), byte, is_durable)| FileAction::Write {
             block,
             blocks,
             byte,
             is_durable
         }),
-        place().prop_map(|(block, blocks)| Step::Read { block, blocks }),
-        (place(), 0..200_u64).prop_map(|((block, blocks), after)| Step::GiveUp { block, blocks, after }),
-        Just(Step::Flush),
+        place().prop_map(|(block, blocks)| FileAction::Read { block, blocks }),
+        (place(), 0..200_u64).prop_map(|((block, blocks), after)| FileAction::GiveUp { block, blocks, after }),
+        Just(FileAction::Flush),
     ]
 }
 
@@ -467,9 +467,9 @@ async fn read(file: &File, block: usize, blocks: usize) -> BytesMut {
     file.read_at(memory, position, blocks * BLOCK).await.expect("read")
 }
 
-async fn take(file: &File, model: &RefCell<Vec<u8>>, step: Step) {
+async fn take(file: &File, model: &RefCell<Vec<u8>>, step: FileAction) {
     match step {
-        Step::Write {
+        FileAction::Write {
             block,
             blocks,
             byte,
@@ -485,21 +485,21 @@ async fn take(file: &File, model: &RefCell<Vec<u8>>, step: Step) {
             model.resize(end, 0);
             model[position..position + blocks * BLOCK].fill(byte);
         }
-        Step::Read { block, blocks } => {
+        FileAction::Read { block, blocks } => {
             let got = read(file, block, blocks).await;
             let model = model.borrow();
             let from = (block * BLOCK).min(model.len());
             let until = ((block + blocks) * BLOCK).min(model.len());
             assert!(got == model[from..until], "blocks {block} to {}", block + blocks);
         }
-        Step::GiveUp { block, blocks, after } => {
+        FileAction::GiveUp { block, blocks, after } => {
             let reading = async { drop(read(file, block, blocks).await) };
             future::or(reading, async {
                 sleep(Duration::from_micros(after)).await;
             })
             .await;
         }
-        Step::Flush => file.sync_data().await.expect("flushed"),
+        FileAction::Flush => file.sync_data().await.expect("flushed"),
     }
 }
 

@@ -118,17 +118,17 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Debug)]
-    enum Step {
+    enum VecAction {
         Push,
         Change(usize),
         Copy,
     }
 
-    fn steps() -> impl Strategy<Value = Vec<Step>> {
+    fn steps() -> impl Strategy<Value = Vec<VecAction>> {
         let step = prop_oneof![
-            8 => Just(Step::Push),
-            3 => (0..300_usize).prop_map(Step::Change),
-            1 => Just(Step::Copy),
+            8 => Just(VecAction::Push),
+            3 => (0..300_usize).prop_map(VecAction::Change),
+            1 => Just(VecAction::Copy),
         ];
         prop::collection::vec(step, 1..400)
     }
@@ -141,18 +141,18 @@ mod tests {
             let mut copies = Vec::new();
             for (n, step) in steps.into_iter().enumerate() {
                 match step {
-                    Step::Push => {
+                    VecAction::Push => {
                         values.push(n);
                         model.push(n);
                     }
-                    Step::Change(index) => {
+                    VecAction::Change(index) => {
                         prop_assert_eq!(values.get(index), model.get(index));
                         if let Some(value) = values.get_mut(index) {
                             *value = n;
                             model[index] = n;
                         }
                     }
-                    Step::Copy => copies.push((values.clone(), model.clone())),
+                    VecAction::Copy => copies.push((values.clone(), model.clone())),
                 }
                 prop_assert_eq!(values.len(), model.len());
                 prop_assert_eq!(values.is_empty(), model.is_empty());

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, ops::RangeBounds};
 
-struct Entry<V> {
+struct WeightedValue<V> {
     value: V,
     weight: usize,
     used: u64,
@@ -14,7 +14,7 @@ struct Entry<V> {
 /// No operation visits all values: there may be hundreds of thousands, and the shard would stand
 /// still for a millisecond. The values of one partition are removed by a range of keys.
 pub(crate) struct Lru<K, V> {
-    entries: BTreeMap<K, Entry<V>>,
+    entries: BTreeMap<K, WeightedValue<V>>,
     /// Keys by the time of their last use.
     order: BTreeMap<u64, K>,
     held: usize,
@@ -68,7 +68,7 @@ impl<K: Ord + Copy, V> Lru<K, V> {
         let used = self.clock;
         self.held += weight;
         self.order.insert(used, key);
-        self.entries.insert(key, Entry { value, weight, used });
+        self.entries.insert(key, WeightedValue { value, weight, used });
         while self.held > self.limit {
             let by_age = || self.order.values().copied();
             let oldest = by_age().find(|key| !is_spared(key)).or_else(|| by_age().next());
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Debug)]
-    enum Step {
+    enum CacheAction {
         Get(u8),
         Peek(u8),
         Insert(u8, usize),
@@ -114,13 +114,13 @@ mod tests {
         RemoveRange(u8, u8),
     }
 
-    fn steps() -> impl Strategy<Value = Vec<Step>> {
+    fn steps() -> impl Strategy<Value = Vec<CacheAction>> {
         let step = prop_oneof![
-            4 => (0..16_u8).prop_map(Step::Get),
-            1 => (0..16_u8).prop_map(Step::Peek),
-            4 => (0..16_u8, 0..5_usize).prop_map(|(k, w)| Step::Insert(k, w)),
-            1 => (0..16_u8).prop_map(Step::Remove),
-            1 => (0..16_u8, 0..16_u8).prop_map(|(a, b)| Step::RemoveRange(a.min(b), a.max(b))),
+            4 => (0..16_u8).prop_map(CacheAction::Get),
+            1 => (0..16_u8).prop_map(CacheAction::Peek),
+            4 => (0..16_u8, 0..5_usize).prop_map(|(k, w)| CacheAction::Insert(k, w)),
+            1 => (0..16_u8).prop_map(CacheAction::Remove),
+            1 => (0..16_u8, 0..16_u8).prop_map(|(a, b)| CacheAction::RemoveRange(a.min(b), a.max(b))),
         ];
         prop::collection::vec(step, 1..200)
     }
@@ -135,7 +135,7 @@ mod tests {
             for (n, step) in steps.into_iter().enumerate() {
                 let at = |model: &[(u8, usize, usize)], key| model.iter().position(|m| m.0 == key);
                 match step {
-                    Step::Get(key) => {
+                    CacheAction::Get(key) => {
                         let known = at(&model, key);
                         prop_assert_eq!(lru.get(&key).copied(), known.map(|i| model[i].1));
                         if let Some(i) = known {
@@ -143,8 +143,8 @@ mod tests {
                             model.push(used);
                         }
                     }
-                    Step::Peek(key) => prop_assert_eq!(lru.peek(&key).copied(), at(&model, key).map(|i| model[i].1)),
-                    Step::Insert(key, weight) => {
+                    CacheAction::Peek(key) => prop_assert_eq!(lru.peek(&key).copied(), at(&model, key).map(|i| model[i].1)),
+                    CacheAction::Insert(key, weight) => {
                         lru.insert(key, n, weight);
                         model.retain(|m| m.0 != key);
                         if weight <= limit {
@@ -154,11 +154,11 @@ mod tests {
                             model.remove(0);
                         }
                     }
-                    Step::Remove(key) => {
+                    CacheAction::Remove(key) => {
                         lru.remove(&key);
                         model.retain(|m| m.0 != key);
                     }
-                    Step::RemoveRange(from, to) => {
+                    CacheAction::RemoveRange(from, to) => {
                         lru.remove_range(from..to);
                         model.retain(|m| !(from..to).contains(&m.0));
                     }

@@ -88,19 +88,19 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Debug)]
-    enum Step {
+    enum SlabAction {
         Insert,
         Change(usize),
         Remove(usize),
         Snapshot,
     }
 
-    fn steps() -> impl Strategy<Value = Vec<Step>> {
+    fn steps() -> impl Strategy<Value = Vec<SlabAction>> {
         let step = prop_oneof![
-            6 => Just(Step::Insert),
-            3 => (0..300_usize).prop_map(Step::Change),
-            2 => (0..300_usize).prop_map(Step::Remove),
-            1 => Just(Step::Snapshot),
+            6 => Just(SlabAction::Insert),
+            3 => (0..300_usize).prop_map(SlabAction::Change),
+            2 => (0..300_usize).prop_map(SlabAction::Remove),
+            1 => Just(SlabAction::Snapshot),
         ];
         prop::collection::vec(step, 1..600)
     }
@@ -114,19 +114,19 @@ mod tests {
             let mut taken = Vec::new();
             for (n, step) in steps.into_iter().enumerate() {
                 match step {
-                    Step::Insert => {
+                    SlabAction::Insert => {
                         let index = slab.insert(n);
                         prop_assert!(model.insert(index, n).is_none(), "index {} is taken", index);
                     }
-                    Step::Change(index) => {
+                    SlabAction::Change(index) => {
                         prop_assert_eq!(slab.get(index), model.get(&index));
                         if let Some(value) = slab.get_mut(index) {
                             *value = n;
                             model.insert(index, n);
                         }
                     }
-                    Step::Remove(index) => prop_assert_eq!(slab.remove(index), model.remove(&index)),
-                    Step::Snapshot => taken.push((slab.snapshot(), model.clone())),
+                    SlabAction::Remove(index) => prop_assert_eq!(slab.remove(index), model.remove(&index)),
+                    SlabAction::Snapshot => taken.push((slab.snapshot(), model.clone())),
                 }
             }
             taken.push((slab.snapshot(), model));

@@ -31,7 +31,7 @@ use crate::{
     kafka_batch::{self, BATCH_HEADER_LEN, BatchInfo, Outcome, rewrite},
     log::{
         Aborted, ProducerEntry,
-        cleaning::{Horizon, Progress, Waiting},
+        cleaning::{AwaitedHorizons, CleaningProgress, Horizon},
     },
     types::{Offset, ProducerEpoch, ProducerId},
 };
@@ -46,7 +46,7 @@ pub(crate) struct Rules {
     pub log_start: Offset,
     pub high_watermark: Offset,
     /// What earlier passes have done; `cleaned_to` is at least the log start.
-    pub before: Progress,
+    pub before: CleaningProgress,
     pub removable_below: Offset,
     /// The time that horizons expire by.
     pub now_ms: i64,
@@ -78,7 +78,7 @@ impl AbortedSet {
 #[derive(Clone, Copy, Default, Debug)]
 pub(crate) struct Tally {
     unopened_from: Option<Offset>,
-    waiting: Waiting,
+    waiting: AwaitedHorizons,
     pub removed_records: u64,
     pub keyless_records: u64,
     pub unopened_batches: u64,
@@ -245,13 +245,13 @@ impl Filter {
     }
 
     /// The log's progress once all segments below `filtered_to` are swapped.
-    pub(crate) fn progress(&self, filtered_to: Offset) -> Progress {
+    pub(crate) fn progress(&self, filtered_to: Offset) -> CleaningProgress {
         let (before, tally) = (&self.rules.before, &self.tally);
         let cleaned_to = filtered_to.min(self.mapped_to).max(before.cleaned_to);
         if filtered_to < self.until || self.has_skipped {
             let mut waiting = before.waiting;
             tally.waiting.iter().for_each(|horizon| waiting.note(horizon));
-            return Progress {
+            return CleaningProgress {
                 cleaned_to,
                 unopened_from: self.unopened_from(),
                 waiting,
@@ -260,7 +260,7 @@ impl Filter {
         // If a batch that was unreadable can now be opened, its keys were never mapped and its old
         // values never removed. The log is then dirty again from that batch.
         let opened = (before.unopened_from).filter(|from| tally.unopened_from.is_none_or(|now| now > *from));
-        Progress {
+        CleaningProgress {
             cleaned_to: opened.map_or(cleaned_to, |from| from.min(cleaned_to)),
             unopened_from: tally.unopened_from,
             waiting: tally.waiting,

@@ -10,8 +10,8 @@ use std::{task::Waker, time::Duration};
 use millrace_load::{FairQueue, QueueKey};
 
 use super::{
-    load::{Activity, Load},
-    request::{Flow, LANES, Lane, Request, Sample},
+    load::{Activity, DiskLoad},
+    request::{DiskRequest, Flow, LANES, Lane, Sample},
     throttle::{self, Throttle},
     window::{self, DiskWindow, PIECE_MAX, PIECE_MIN},
 };
@@ -81,7 +81,7 @@ impl LaneQueue {
 pub(super) struct DiskBudget {
     window: DiskWindow,
     throttle: Throttle,
-    pub(super) load: Load,
+    pub(super) load: DiskLoad,
     queues: [LaneQueue; LANES.len()],
     shards: u64,
     /// Whether a journal was in use on this disk when the last read or background write arrived.
@@ -96,7 +96,7 @@ impl DiskBudget {
         Self {
             window: DiskWindow::new(shards),
             throttle: Throttle::default(),
-            load: Load::default(),
+            load: DiskLoad::default(),
             queues: Default::default(),
             shards: shards as u64,
             is_journal_in_use: false,
@@ -121,7 +121,7 @@ impl DiskBudget {
 
     /// The bytes of a request's next piece. A journal write stands behind all earlier requests in the disk's queue, so
     /// reads stay small beside it. So does background work, while the disk has requests to spare.
-    pub(super) fn piece_of(&self, request: Request, now: Duration) -> u64 {
+    pub(super) fn piece_of(&self, request: DiskRequest, now: Duration) -> u64 {
         let piece = self.piece(now);
         if self.is_journal_in_use && request.lane == Lane::Read {
             piece.min(self.read_bytes_beside_journal())
@@ -160,7 +160,7 @@ impl DiskBudget {
     }
 
     /// Queues a request, whose bytes may be an estimate.
-    pub(super) fn ask(&mut self, request: Request) -> Ticket {
+    pub(super) fn ask(&mut self, request: DiskRequest) -> Ticket {
         self.queue(request.lane)
             .waiting
             .push(request.flow, request.cost(), None)
@@ -176,7 +176,7 @@ impl DiskBudget {
     }
 
     /// Begins a request, even one that still waits. Returns whether it meets a nearly empty queue.
-    pub(super) fn begin(&mut self, request: Request, ticket: Ticket, estimated_bytes: u64, now: Duration) -> bool {
+    pub(super) fn begin(&mut self, request: DiskRequest, ticket: Ticket, estimated_bytes: u64, now: Duration) -> bool {
         let correction = request.bytes.cast_signed() - estimated_bytes.cast_signed();
         let waiting = &mut self.queue(request.lane).waiting;
         let unpaid = waiting.withdraw(ticket).unwrap_or(0);
@@ -194,7 +194,7 @@ impl DiskBudget {
         is_alone
     }
 
-    pub(super) fn renew(&mut self, request: Request, ticket: Ticket, now: Duration) {
+    pub(super) fn renew(&mut self, request: DiskRequest, ticket: Ticket, now: Duration) {
         let queue = self.queue(request.lane);
         queue.remove(ticket);
         queue.held.push(Held {
@@ -205,7 +205,7 @@ impl DiskBudget {
     }
 
     /// Ends a request, or gives it up.
-    pub(super) fn end(&mut self, request: Request, ticket: Ticket, now: Duration, sample: Option<Sample>) {
+    pub(super) fn end(&mut self, request: DiskRequest, ticket: Ticket, now: Duration, sample: Option<Sample>) {
         self.queue(request.lane).remove(ticket);
         // The latency of a flush depends on the writes before it.
         let Some(sample) = sample.filter(|sample| sample.bytes > 0) else {
@@ -286,12 +286,12 @@ mod tests {
     const START: Duration = Duration::ZERO;
 
     /// Two such requests fill the first window.
-    fn large(lane: Lane, flow: Flow) -> Request {
+    fn large(lane: Lane, flow: Flow) -> DiskRequest {
         let bytes = PIECE_MAX;
-        Request { lane, flow, bytes }
+        DiskRequest { lane, flow, bytes }
     }
 
-    fn ask(budget: &mut DiskBudget, request: Request, count: usize) -> Vec<Ticket> {
+    fn ask(budget: &mut DiskBudget, request: DiskRequest, count: usize) -> Vec<Ticket> {
         (0..count).map(|_| budget.ask(request)).collect()
     }
 

@@ -39,7 +39,7 @@ struct Span {
 }
 
 #[derive(Default, Debug)]
-pub(super) struct Load {
+pub(super) struct DiskLoad {
     activity: Activity,
     since: Duration,
     span: Span,
@@ -52,7 +52,7 @@ pub(super) struct Load {
     pause: Duration,
 }
 
-impl Load {
+impl DiskLoad {
     /// Whether writes wait although the disk completes many.
     pub(super) fn is_saturated(&self) -> bool {
         self.is_saturated || self.since < self.queued_until
@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn runs_are_seldom_tried_on_a_disk_that_loses_by_them() {
         let spans_with_runs = |bytes_with_runs: u64| {
-            let mut load = Load::default();
+            let mut load = DiskLoad::default();
             let mut written = 0;
             let with_runs = (0..1_000).filter(|span| {
                 written += if load.wants_runs() { bytes_with_runs } else { 8_000_000 };
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn a_disk_is_saturated_only_if_writes_wait_and_many_complete() {
         let is_saturated = |activity, bytes| {
-            let mut load = Load::default();
+            let mut load = DiskLoad::default();
             load.observe(Duration::ZERO, activity, 0);
             load.observe(SPAN, activity, bytes);
             load.is_saturated()

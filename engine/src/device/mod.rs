@@ -34,14 +34,14 @@ use std::{
 use uuid::Uuid;
 
 pub use self::share::Share;
+use self::{
+    request::{DiskRequest, Sample},
+    shared::SharedBudget,
+};
 pub(crate) use self::{
     request::{Flow, Lane},
     shared::DiskTurn,
     window::{PIECE_MAX, PIECE_MIN},
-};
-use self::{
-    request::{Request, Sample},
-    shared::SharedBudget,
 };
 use crate::{host::Host, sync::Budget};
 
@@ -81,10 +81,10 @@ pub enum Runs {
 /// The storage of a node. Clones are the same budget. The default is that of a node with one shard
 /// and one file system.
 #[derive(Clone, Debug)]
-pub struct Device(Arc<Shared>);
+pub struct Device(Arc<SharedDevice>);
 
 #[derive(Debug)]
-struct Shared {
+struct SharedDevice {
     place: JournalPlace,
     segments: SharedBudget,
     /// The budget of the journals, if they have a disk of their own.
@@ -106,7 +106,7 @@ impl Device {
     /// The budget for so many shards.
     #[must_use]
     pub fn new(shards: usize, place: JournalPlace) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(SharedDevice {
             place,
             segments: SharedBudget::new(shards),
             journals: (place == JournalPlace::OtherDisk).then(|| SharedBudget::new(shards)),
@@ -161,7 +161,7 @@ pub struct DeviceUser {
     segment_timer: Rc<Budget>,
     journal_timer: Rc<Budget>,
     slow_writes: Cell<u32>,
-    /// [`Shared::syncs_failed`] when this shard's last own flush of the file system began.
+    /// [`SharedDevice::syncs_failed`] when this shard's last own flush of the file system began.
     syncs_failed: Cell<u64>,
 }
 
@@ -221,7 +221,7 @@ impl DeviceUser {
         bytes: u64,
     ) -> DiskTurn<'a, H> {
         let budget = &self.device.0.segments;
-        let turn = budget.ask(host, &self.segment_timer, Request { lane, flow, bytes });
+        let turn = budget.ask(host, &self.segment_timer, DiskRequest { lane, flow, bytes });
         turn.wait().await;
         turn
     }
@@ -235,7 +235,7 @@ impl DeviceUser {
         bytes: u64,
     ) -> DiskTurn<'a, H> {
         let budget = self.device.journals();
-        budget.ask(host, &self.journal_timer, Request { lane, flow, bytes })
+        budget.ask(host, &self.journal_timer, DiskRequest { lane, flow, bytes })
     }
 
     /// Tells the other shards that this one began a journal write at `now_ms`.
@@ -273,7 +273,7 @@ impl DeviceUser {
     pub(crate) async fn sync_all(&self, host: &impl Host, is_hurried: bool) -> io::Result<()> {
         let shared = &self.device.0;
         let begun_before = shared.syncs_begun.load(SeqCst);
-        let request = Request {
+        let request = DiskRequest {
             lane: Lane::Sync,
             flow: Flow::Other,
             bytes: 0,

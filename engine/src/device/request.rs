@@ -46,13 +46,13 @@ impl Flow {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Request {
+pub(super) struct DiskRequest {
     pub(super) lane: Lane,
     pub(super) flow: Flow,
     pub(super) bytes: u64,
 }
 
-impl Request {
+impl DiskRequest {
     pub(super) fn cost(&self) -> u64 {
         self.bytes + REQUEST_COST
     }

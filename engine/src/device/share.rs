@@ -2,7 +2,7 @@
 
 use std::{io, path::Path};
 
-use super::{DeviceUser, DiskTurn, Flow, Lane, PIECE_MAX, Request};
+use super::{DeviceUser, DiskRequest, DiskTurn, Flow, Lane, PIECE_MAX};
 use crate::host::Host;
 
 /// The part of a disk that a series of requests may use.
@@ -40,7 +40,7 @@ impl<'a> Share<'a> {
         match self {
             Self::Whole => None,
             Self::Segments(disk, flow) => {
-                let request = Request { lane, flow, bytes };
+                let request = DiskRequest { lane, flow, bytes };
                 Some(disk.device.0.segments.ask(host, &disk.segment_timer, request))
             }
             Self::Journals(disk, flow) => Some(disk.ask_for_journal(host, lane, flow, bytes)),

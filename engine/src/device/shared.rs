@@ -16,7 +16,7 @@ use futures_lite::future;
 use super::{
     IN_USE_MS,
     budget::{DiskBudget, TICK, Ticket},
-    request::{Lane, Request, Sample},
+    request::{DiskRequest, Lane, Sample},
     window::PIECE_MAX,
 };
 use crate::{host::Host, sync::Budget};
@@ -82,7 +82,7 @@ impl SharedBudget {
         &'a self,
         host: &'a H,
         timer: &'a Rc<Budget>,
-        mut request: Request,
+        mut request: DiskRequest,
     ) -> DiskTurn<'a, H> {
         let mut piece = 0;
         let ticket = self.change(host, |budget, now| {
@@ -112,7 +112,7 @@ pub(crate) struct DiskTurn<'a, H: Host> {
     shared: &'a SharedBudget,
     host: &'a H,
     timer: &'a Rc<Budget>,
-    request: Request,
+    request: DiskRequest,
     ticket: Ticket,
     piece: u64,
     completed: Option<Completed>,

@@ -8,11 +8,11 @@ use std::collections::VecDeque;
 use millrace_load::FairQueue;
 use uuid::Uuid;
 
-use super::Entry;
+use super::JournalEntry;
 use crate::format::batch::RecordKind;
 
 pub(super) struct Backlog<C> {
-    entries: FairQueue<Uuid, Entry<C>>,
+    entries: FairQueue<Uuid, JournalEntry<C>>,
     /// All entries are headers of batches whose own writes have not begun.
     pub(super) is_early: bool,
 }
@@ -39,7 +39,7 @@ impl<C> Backlog<C> {
         self.entries.next_flow()
     }
 
-    pub(super) fn push(&mut self, entry: Entry<C>) {
+    pub(super) fn push(&mut self, entry: JournalEntry<C>) {
         let is_header = entry.batch.header.kind == RecordKind::PendingExtent;
         self.is_early = is_header && (self.is_early || self.entries.is_empty());
         let header = &entry.batch.header;
@@ -48,7 +48,7 @@ impl<C> Backlog<C> {
 
     /// Moves entries of at most `bytes_max` to `queue`, but at least one. They begin with those of the topic that has
     /// `paid` for the disk's turn, even if another topic has become due since.
-    pub(super) fn release(&mut self, mut paid: Option<Uuid>, bytes_max: u64, queue: &mut VecDeque<Entry<C>>) {
+    pub(super) fn release(&mut self, mut paid: Option<Uuid>, bytes_max: u64, queue: &mut VecDeque<JournalEntry<C>>) {
         let mut bytes = 0;
         while let Some(topic) = paid.take().or_else(|| self.next_topic()) {
             let fits = |length| {
@@ -84,7 +84,7 @@ mod tests {
                     topic: topic(id),
                     partition: 0,
                 };
-                backlog.push(Entry {
+                backlog.push(JournalEntry {
                     batch: Batch {
                         header: BatchHeader::marker(RecordKind::Batch, key, Offset(0)),
                         payload: Bytes::new(),

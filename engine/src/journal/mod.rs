@@ -78,7 +78,7 @@ pub struct JournalConfig {
 }
 
 /// A record to be made durable.
-pub struct Entry<C> {
+pub struct JournalEntry<C> {
     /// Header and payload. Only [`RecordKind::Batch`](crate::format::batch::RecordKind::Batch) has its payload
     /// written.
     pub batch: Batch,
@@ -102,9 +102,9 @@ pub enum Priority {
 }
 
 /// Entries that are written together.
-pub struct Group<C> {
+pub struct WriteGroup<C> {
     /// Entries in the order of the queue.
-    pub entries: Vec<Entry<C>>,
+    pub entries: Vec<JournalEntry<C>>,
     /// Encoded length, a multiple of the block.
     bytes: u64,
     /// At least one entry asks for a flush.
@@ -113,7 +113,7 @@ pub struct Group<C> {
     leaves_file: bool,
 }
 
-impl<C> Group<C> {
+impl<C> WriteGroup<C> {
     /// Encoded length, a multiple of the block.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
@@ -122,7 +122,7 @@ impl<C> Group<C> {
 
 /// A group whose write has ended. To be passed to [`Journal::finish`] in the order of the groups.
 #[derive(Clone, Copy, Debug)]
-pub struct Written {
+pub struct WrittenGroup {
     end: Position,
     slot: u32,
     flushed: bool,
@@ -153,7 +153,7 @@ pub struct Journal<H: Host, C> {
     ring: RefCell<Ring>,
     files: RefCell<HashMap<u32, Rc<JournalFile<H::File>>>>,
     /// Entries by [`Priority`].
-    queues: RefCell<[VecDeque<Entry<C>>; 3]>,
+    queues: RefCell<[VecDeque<JournalEntry<C>>; 3]>,
     backlog: RefCell<Backlog<C>>,
     /// The bytes of `queues` and of `backlog`.
     queue_bytes: Cell<u64>,
@@ -377,7 +377,7 @@ impl<H: Host, C> Journal<H, C> {
     }
 
     /// Queues an entry. Those of one priority become durable in the order of these calls.
-    pub fn push(&self, entry: Entry<C>, priority: Priority) {
+    pub fn push(&self, entry: JournalEntry<C>, priority: Priority) {
         if priority == Priority::Append && self.has_backlog(&entry.batch.header.key.topic) {
             return self.defer(entry);
         }
@@ -389,7 +389,7 @@ impl<H: Host, C> Journal<H, C> {
     }
 
     /// Queues an entry of [`Priority::Append`] in the [`backlog`], where entries of other topics may pass it.
-    pub(crate) fn defer(&self, entry: Entry<C>) {
+    pub(crate) fn defer(&self, entry: JournalEntry<C>) {
         self.queue_bytes
             .update(|bytes| bytes + entry.batch.header.journal_len());
         self.backlog.borrow_mut().push(entry);
@@ -437,7 +437,7 @@ impl<H: Host, C> Journal<H, C> {
 
     /// Queues an entry of [`Priority::Append`] without triggering a write. The entry is written
     /// with the next group, or after [`end_gathering`](Self::end_gathering).
-    pub(crate) fn gather(&self, entry: Entry<C>) {
+    pub(crate) fn gather(&self, entry: JournalEntry<C>) {
         let key = entry.batch.header.key;
         assert!(
             !self.has_backlog(&key.topic),
@@ -459,7 +459,7 @@ impl<H: Host, C> Journal<H, C> {
         self.queued.wake_all();
     }
 
-    fn enqueue(&self, entry: Entry<C>, priority: Priority) {
+    fn enqueue(&self, entry: JournalEntry<C>, priority: Priority) {
         let bytes = entry.batch.header.journal_len();
         self.queue_bytes.set(self.queue_bytes.get() + bytes);
         self.queues.borrow_mut()[priority as usize].push_back(entry);

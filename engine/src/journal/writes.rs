@@ -6,7 +6,7 @@ use millrace_records::checksum;
 use uuid::Uuid;
 
 use super::{
-    Group, Journal, JournalFile, Priority, WriteMode, Written,
+    Journal, JournalFile, Priority, WriteGroup, WriteMode, WrittenGroup,
     erasure::Content,
     format::{self, GroupHeader},
     io_error,
@@ -55,7 +55,7 @@ impl<H: Host, C> Journal<H, C> {
     }
 
     /// Takes the group that is [due](Self::due).
-    pub(crate) fn take_group(&self, last: Priority) -> Group<C> {
+    pub(crate) fn take_group(&self, last: Priority) -> WriteGroup<C> {
         let last = last as usize;
         let mut queues = self.queues.borrow_mut();
         let mut body = 0;
@@ -82,7 +82,7 @@ impl<H: Host, C> Journal<H, C> {
             // The group has taken some of the gathered entries, and the rest follow at once.
             self.gathered.take();
         }
-        Group {
+        WriteGroup {
             entries,
             bytes: GroupHeader::group_len(body),
             must_flush,
@@ -92,7 +92,7 @@ impl<H: Host, C> Journal<H, C> {
 
     /// How a group would be written now.
     #[must_use]
-    pub(crate) fn write_mode(&self, group: &Group<C>) -> WriteMode {
+    pub(crate) fn write_mode(&self, group: &WriteGroup<C>) -> WriteMode {
         // In a full ring, positions must be in the order of the queue. A write that stores features may take
         // `flush_turn` twice, and a later write that queued for it in between would not be polled.
         if self.is_full.get() || !self.has_stored_features() {
@@ -106,7 +106,7 @@ impl<H: Host, C> Journal<H, C> {
         }
     }
 
-    fn flushes_at_once(&self, group: &Group<C>) -> bool {
+    fn flushes_at_once(&self, group: &WriteGroup<C>) -> bool {
         group.must_flush && self.unflushed_slot.get().is_none()
     }
 
@@ -115,7 +115,7 @@ impl<H: Host, C> Journal<H, C> {
     ///
     /// # Errors
     /// A failed write or flush: the journal must not be used any more.
-    pub async fn write(&self, group: &Group<C>) -> Result<Written, StorageError> {
+    pub async fn write(&self, group: &WriteGroup<C>) -> Result<WrittenGroup, StorageError> {
         if group.leaves_file {
             self.ring.borrow_mut().leave_file();
         }
@@ -196,7 +196,7 @@ impl<H: Host, C> Journal<H, C> {
             let path = slot_path(&self.config.dir, self.config.shard, slot);
             io_error(operation, path, error)
         };
-        let written = Written {
+        let written = WrittenGroup {
             end,
             slot,
             flushed: group.must_flush,
@@ -224,7 +224,7 @@ impl<H: Host, C> Journal<H, C> {
     }
 
     /// Checks what replay relies on, for a group at `position`. The group before it ends at `before`.
-    fn assert_writable(&self, group: &Group<C>, before: Position, position: Position, body_len: usize) {
+    fn assert_writable(&self, group: &WriteGroup<C>, before: Position, position: Position, body_len: usize) {
         let flushed = self.flushed.get();
         assert!(
             flushed <= before,
@@ -251,7 +251,7 @@ impl<H: Host, C> Journal<H, C> {
     }
 
     /// Notes that the oldest group in flight is written.
-    pub fn finish(&self, written: Written) {
+    pub fn finish(&self, written: WrittenGroup) {
         assert!(
             self.written.get() < written.end && written.end <= self.allocated.get(),
             "groups are finished in the order of their positions"

@@ -15,12 +15,12 @@ pub(crate) struct Horizon {
 
 /// Of all batches that wait for their delete horizon, the first in the log and the first to expire.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct AwaitedHorizons {
     first: Option<Horizon>,
     earliest: Option<Horizon>,
 }
 
-impl Waiting {
+impl AwaitedHorizons {
     pub(crate) fn note(&mut self, new: Horizon) {
         self.first = self.first.filter(|h| h.last_offset < new.last_offset).or(Some(new));
         self.earliest = self.earliest.filter(|h| h.at_ms <= new.at_ms).or(Some(new));
@@ -33,13 +33,13 @@ impl Waiting {
 
 /// How far compaction has progressed.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(crate) struct Progress {
+pub(crate) struct CleaningProgress {
     /// Below this offset each key has at most one record, except in batches that cannot be opened.
     pub cleaned_to: Offset,
     /// The first batch that could not be opened. It may hold old values, so no later tombstone is
     /// removed.
     pub unopened_from: Option<Offset>,
-    pub waiting: Waiting,
+    pub waiting: AwaitedHorizons,
 }
 
 /// A rewritten segment that takes the place of one or more others.
@@ -66,7 +66,7 @@ pub struct Cleaning {
     /// The last number given to a file. It never goes back, so no name is used twice.
     last_generation: u32,
     replaced_below: Offset,
-    pub(crate) progress: Progress,
+    pub(crate) progress: CleaningProgress,
     /// Base offset and generation of each rewritten segment.
     generations: Vec<(Offset, u32)>,
 }

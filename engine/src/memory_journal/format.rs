@@ -55,14 +55,14 @@ impl Identity {
 
 /// The part of the first block that changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct State {
+pub struct MutableHeader {
     /// The journal has written all entries with lower numbers.
     pub released: u64,
     /// The journal has failed, and may have lost released entries.
     pub has_journal_failed: bool,
 }
 
-impl State {
+impl MutableHeader {
     /// Byte of the file at which the state is stored. The state lies within one page, so a kill
     /// cannot tear a write of it.
     pub(crate) const POSITION: u64 = 64;
@@ -88,10 +88,10 @@ impl State {
 
 /// The first block of a file.
 #[must_use]
-pub fn header(identity: Identity, state: State) -> Vec<u8> {
+pub fn header(identity: Identity, state: MutableHeader) -> Vec<u8> {
     let mut block = vec![0; BLOCK as usize];
     (identity.file_header(FileKind::MemoryJournal)).encode_as(FORMAT, &mut block);
-    block[State::POSITION as usize..][..16].copy_from_slice(&state.encode());
+    block[MutableHeader::POSITION as usize..][..16].copy_from_slice(&state.encode());
     block
 }
 
@@ -153,7 +153,7 @@ pub fn decode(file: &Bytes, identity: Identity, path: &Path) -> Contents {
         Ok(_) => return lost("it belongs to another data folder or start".into()),
         Err(error) => return lost(error.to_string()),
     }
-    let Some(state) = State::decode(file) else {
+    let Some(state) = MutableHeader::decode(file) else {
         return lost("its first block is damaged".into());
     };
     let places = (BLOCK as usize..file.len()).step_by(BATCH_ALIGN as usize);

@@ -21,7 +21,7 @@ use std::{
 
 use uuid::Uuid;
 
-use self::format::{Identity, Staged, State};
+use self::format::{Identity, MutableHeader, Staged};
 pub use self::note::Lost;
 use crate::{
     format::{batch::Batch, layout::BLOCK},
@@ -76,7 +76,7 @@ impl MemoryJournal {
     /// Begins to use a new file. The ring must be empty.
     pub(crate) fn begin(&self, open: Open) -> io::Result<()> {
         assert!(self.is_empty(), "a new file would hide that staged batches are missing");
-        let state = State {
+        let state = MutableHeader {
             released: self.tail.get().number,
             has_journal_failed: false,
         };
@@ -208,12 +208,15 @@ impl MemoryJournal {
     }
 
     fn store_state(&self, has_journal_failed: bool, remove: impl FnOnce(&Path)) {
-        let state = State {
+        let state = MutableHeader {
             released: self.tail.get().number,
             has_journal_failed,
         };
         if let Some(open) = &*self.open.borrow()
-            && open.file.write_at([&state.encode(), &[]], State::POSITION).is_err()
+            && open
+                .file
+                .write_at([&state.encode(), &[]], MutableHeader::POSITION)
+                .is_err()
         {
             self.is_broken.set(true);
             remove(&open.path);

@@ -10,7 +10,7 @@ use crate::{
     late_writes,
     log::{LogState, SegmentMeta},
     segment::{
-        Part, SegmentName,
+        SegmentFileKind, SegmentName,
         cursor::{Expected, SegmentCursor},
         index::SegmentIndex,
     },
@@ -49,11 +49,17 @@ async fn is_any_in(
         base: segment.base,
         generation: log.cleaning.generation_of(segment.base),
     };
-    let file = match late_writes::open(host, &name.path(logs, &log.key, Part::Segment), OpenMode::Existing).await {
+    let file = match late_writes::open(
+        host,
+        &name.path(logs, &log.key, SegmentFileKind::Segment),
+        OpenMode::Existing,
+    )
+    .await
+    {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
         opened => opened?,
     };
-    let index = SegmentIndex::load(host, &name.path(logs, &log.key, Part::Index)).await;
+    let index = SegmentIndex::load(host, &name.path(logs, &log.key, SegmentFileKind::Index)).await;
     let position = index.map_or(BLOCK, |index| index.position_of(from));
     let mut cursor = SegmentCursor::new(log.key, segment, position, Expected::UpTo(from.max(segment.base)));
     let mut piece = BytesMut::new();

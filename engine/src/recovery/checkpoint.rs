@@ -26,7 +26,7 @@ use crate::{
     journal::Position,
     log::{
         Cleaning, EpochCache, LogState, ProducerEntry, SegmentMeta, Transactions,
-        cleaning::{Progress, Swap},
+        cleaning::{CleaningProgress, Swap},
         producer_state::LastMarker,
         transactions::StoredTransactions,
     },
@@ -74,7 +74,7 @@ impl Captured {
     }
 
     /// Applies a swap and the cleaner's progress to the captured log.
-    pub(crate) fn cleaned(&mut self, swap: Option<&Swap>, progress: Progress) {
+    pub(crate) fn cleaned(&mut self, swap: Option<&Swap>, progress: CleaningProgress) {
         if let Some(swap) = swap {
             self.cleaning.swap(&mut self.segments, swap);
         }
@@ -431,7 +431,7 @@ pub async fn store<H: Host>(
 
 /// The checkpoints of the latest incarnation.
 #[derive(Default, Debug)]
-pub struct Found {
+pub struct LatestCheckpoints {
     /// Its number; 0 if the folder is new.
     pub incarnation: u64,
     /// The base checkpoint.
@@ -440,7 +440,7 @@ pub struct Found {
     pub shards: Vec<(ShardId, Checkpoint)>,
 }
 
-impl Found {
+impl LatestCheckpoints {
     /// How many files a shard's journal has at least; 0 if the shard has no checkpoint.
     pub(crate) fn journal_files(&self, shard: ShardId) -> u32 {
         let of_shard = self.shards.iter().find(|(of, _)| *of == shard);
@@ -469,7 +469,7 @@ pub(super) fn latest_incarnation<H: Host>(host: &H, dir: &Path) -> Result<Option
 ///
 /// # Errors
 /// [`StorageError::Corrupt`] or [`StorageError::Incompatible`] for a file that fails its checks.
-pub async fn load<H: Host>(host: &H, dir: &Path) -> Result<Found, StorageError> {
+pub async fn load<H: Host>(host: &H, dir: &Path) -> Result<LatestCheckpoints, StorageError> {
     let names: Vec<Name> = host
         .list(dir)
         .map_err(StorageError::io("list", dir))?
@@ -482,9 +482,9 @@ pub async fn load<H: Host>(host: &H, dir: &Path) -> Result<Found, StorageError> 
         .map(|n| n.incarnation())
         .max()
     else {
-        return Ok(Found::default());
+        return Ok(LatestCheckpoints::default());
     };
-    let mut found = Found {
+    let mut found = LatestCheckpoints {
         incarnation,
         base: read(host, &dir.join(Name::Base { incarnation }.file())).await?,
         shards: Vec::new(),

@@ -67,7 +67,7 @@ impl HighWatermarkCheckpoint {
 
 /// A checkpoint as it is stored.
 #[derive(Archive, Serialize, Deserialize)]
-struct Stored {
+struct StoredCheckpoint {
     topic: [u8; 16],
     partition: u32,
     checkpoint: HighWatermarkCheckpoint,
@@ -85,8 +85,8 @@ pub async fn store<H: Host>(
     checkpoints: &PartitionMap<HighWatermarkCheckpoint>,
 ) -> Result<(), StorageError> {
     host.create_dir(dir).await.map_err(StorageError::io("create", dir))?;
-    let stored: Vec<Stored> = (checkpoints.iter())
-        .map(|(key, checkpoint)| Stored {
+    let stored: Vec<StoredCheckpoint> = (checkpoints.iter())
+        .map(|(key, checkpoint)| StoredCheckpoint {
             topic: key.topic.into_bytes(),
             partition: key.partition,
             checkpoint: *checkpoint,
@@ -130,7 +130,7 @@ pub async fn load<H: Host>(host: &H, dir: &Path) -> Result<PartitionMap<HighWate
                 continue;
             }
         };
-        for Stored {
+        for StoredCheckpoint {
             topic,
             partition,
             checkpoint,
@@ -147,11 +147,11 @@ pub async fn load<H: Host>(host: &H, dir: &Path) -> Result<PartitionMap<HighWate
     Ok(checkpoints)
 }
 
-async fn read<H: Host>(host: &H, path: &Path) -> Result<Vec<Stored>, StorageError> {
+async fn read<H: Host>(host: &H, path: &Path) -> Result<Vec<StoredCheckpoint>, StorageError> {
     let Some((_, archive)) = archive::load(host, Share::Whole, path, FileKind::HighWatermarks).await? else {
         return Ok(Vec::new());
     };
-    rkyv::from_bytes::<Vec<Stored>, rancor::Error>(&archive).map_err(|e| StorageError::Corrupt {
+    rkyv::from_bytes::<Vec<StoredCheckpoint>, rancor::Error>(&archive).map_err(|e| StorageError::Corrupt {
         path: path.to_owned(),
         position: 0,
         reason: e.to_string(),

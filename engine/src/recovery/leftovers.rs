@@ -7,7 +7,7 @@ use crate::{
     format::layout,
     host::Host,
     log::LogState,
-    segment::{Part, SegmentName, partition_dir},
+    segment::{SegmentFileKind, SegmentName, partition_dir},
 };
 
 /// Hands the file reaper all segment files in a log's folder that the log does not name. Call it
@@ -23,7 +23,7 @@ pub(super) async fn remove<H: Host>(host: &H, config: &ShardConfig, log: &LogSta
         has_base && log.cleaning.generation_of(name.base) == name.generation
     };
     for file in host.list(&dir).map_err(StorageError::io("list", &dir))? {
-        if SegmentName::parse(&file).is_none_or(|(name, part)| part != Part::Unfinished && is_named(name)) {
+        if SegmentName::parse(&file).is_none_or(|(name, part)| part != SegmentFileKind::Unfinished && is_named(name)) {
             continue;
         }
         // Deleting a large file here would delay the start.

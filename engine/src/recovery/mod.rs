@@ -151,7 +151,7 @@ async fn make_room<H: Host>(host: &H, config: &ShardConfig) -> Result<usize, Sto
 }
 
 /// The shards of the latest incarnation, and where replay of their journals begins.
-pub(crate) fn replay_from(found: &checkpoint::Found) -> BTreeMap<ShardId, Position> {
+pub(crate) fn replay_from(found: &checkpoint::LatestCheckpoints) -> BTreeMap<ShardId, Position> {
     let all = (0..found.base.shards).map(|shard| (ShardId(shard), Position::START));
     let noted = found
         .shards

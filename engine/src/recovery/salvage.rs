@@ -40,7 +40,7 @@ use crate::{
     memory_journal,
     recovery::{self, checkpoint},
     segment::{
-        Part, SegmentName,
+        SegmentFileKind, SegmentName,
         cursor::{Fault, SegmentCursor},
         partition_dir,
     },
@@ -52,7 +52,7 @@ const WINDOW: u64 = 1 << 20;
 
 /// What is known of a partition's log beside the content of its segment files.
 #[derive(Default)]
-struct Log {
+struct KnownLog {
     /// First offset that can be read.
     start: Offset,
     /// Everything below is in segments, says the checkpoint.
@@ -70,7 +70,7 @@ struct Log {
     journal: BTreeMap<(Offset, Offset), Batch>,
 }
 
-impl Log {
+impl KnownLog {
     /// Takes over a checkpoint. Segments that begin at its log end or behind it are younger.
     fn restore(&mut self, state: &LogState) {
         self.start = state.log_start();
@@ -127,7 +127,7 @@ pub struct Salvage<H: Host> {
     host: H,
     /// Folder of all logs.
     dir: PathBuf,
-    logs: BTreeMap<PartitionKey, Log>,
+    logs: BTreeMap<PartitionKey, KnownLog>,
     damage: Vec<Damage>,
     memory_losses: Vec<String>,
 }
@@ -152,7 +152,7 @@ impl<H: Host> Salvage<H> {
             Ok(found) => found,
             Err(error) => {
                 salvage.note(error)?;
-                checkpoint::Found::default()
+                checkpoint::LatestCheckpoints::default()
             }
         };
         let journal_files = (salvage.host.list(&journals)).map_err(StorageError::io("list", &journals))?;
@@ -207,7 +207,7 @@ impl<H: Host> Salvage<H> {
     async fn read_journals(
         &mut self,
         dir: &Path,
-        checkpoints: &checkpoint::Found,
+        checkpoints: &checkpoint::LatestCheckpoints,
         has_logs: bool,
     ) -> Result<(Vec<Batch>, Vec<Batch>), StorageError> {
         let incarnation = Some(checkpoints.incarnation).filter(|i| *i > 0);
@@ -278,14 +278,14 @@ impl<H: Host> Salvage<H> {
                 let names = list(&partition_dir(&self.dir, &key))?;
                 let files = names.iter().filter_map(|name| SegmentName::parse(name));
                 let files: BTreeSet<_> = files
-                    .filter(|(_, part)| *part == Part::Segment)
+                    .filter(|(_, part)| *part == SegmentFileKind::Segment)
                     .map(|(name, _)| name)
                     .collect();
-                let log = Log {
+                let log = KnownLog {
                     segments: files.iter().map(|name| name.base).collect(),
                     // For each base offset, the latest generation is kept.
                     generations: files.iter().map(|name| (name.base, name.generation)).collect(),
-                    ..Log::default()
+                    ..KnownLog::default()
                 };
                 self.logs.insert(key, log);
             }
@@ -393,7 +393,7 @@ impl<H: Host> Salvage<H> {
 
     /// Opens a segment's file; `None` if it has none yet.
     async fn scan(&self, key: PartitionKey, name: SegmentName) -> Result<Option<Scan<H>>, StorageError> {
-        let path = name.path(&self.dir, &key, Part::Segment);
+        let path = name.path(&self.dir, &key, SegmentFileKind::Segment);
         let file = match late_writes::open(&self.host, &path, OpenMode::Existing).await {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -41,7 +41,7 @@ pub struct ChunkKey {
 
 /// A read of a chunk that is under way.
 #[derive(Default)]
-struct Load {
+struct ChunkRead {
     ended: Cell<bool>,
     /// The chunk was written meanwhile: what is being read must not be cached.
     stale: Cell<bool>,
@@ -52,7 +52,7 @@ struct Load {
 struct Loading<'a> {
     cache: &'a ReadCache,
     key: ChunkKey,
-    load: Rc<Load>,
+    load: Rc<ChunkRead>,
 }
 
 impl Drop for Loading<'_> {
@@ -66,7 +66,7 @@ impl Drop for Loading<'_> {
 /// The cache of a shard.
 pub struct ReadCache {
     chunks: RefCell<Lru<ChunkKey, Bytes>>,
-    loading: RefCell<HashMap<ChunkKey, Rc<Load>>>,
+    loading: RefCell<HashMap<ChunkKey, Rc<ChunkRead>>>,
     /// Reserved chunks, each with the [uptime](crate::host::Host::uptime) of its last reservation.
     reserved: RefCell<BTreeMap<ChunkKey, Duration>>,
     reserved_max: usize,
@@ -112,7 +112,7 @@ impl ReadCache {
             // next may have begun.
             other.others.wait(|| other.ended.get().then_some(())).await;
         }
-        let load = Rc::new(Load::default());
+        let load = Rc::new(ChunkRead::default());
         self.loading.borrow_mut().insert(key, Rc::clone(&load));
         let loading = Loading { cache: self, key, load };
         let bytes = read.await?;

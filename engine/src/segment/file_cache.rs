@@ -17,7 +17,7 @@ use crate::{
     format::layout::BLOCK,
     host::{Host, HostFile, OpenMode},
     late_writes,
-    segment::{Part, SegmentName, partition_dir, topic_dir},
+    segment::{SegmentFileKind, SegmentName, partition_dir, topic_dir},
     sync::WaitList,
     types::{Offset, PartitionKey, align_up},
 };
@@ -194,7 +194,7 @@ impl<H: Host> FileCache<H> {
             files: self,
             of: (key, name),
         };
-        let path = name.path(&self.logs, &key, Part::Segment);
+        let path = name.path(&self.logs, &key, SegmentFileKind::Segment);
         let file = match known {
             Some(file) => file,
             None => match late_writes::open(&self.host, &path, OpenMode::Existing).await {

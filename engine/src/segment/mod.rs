@@ -18,7 +18,7 @@ pub use self::{
     write::{runs, write_run},
 };
 pub(crate) use self::{
-    name::{Part, SegmentName},
+    name::{SegmentFileKind, SegmentName},
     pace::Writer,
     write::{is_one_write, write_blocks, write_pieces},
 };
@@ -39,11 +39,11 @@ pub fn partition_dir(logs: &Path, key: &PartitionKey) -> PathBuf {
 /// Path of a segment's file, as it was appended.
 #[must_use]
 pub fn segment_path(logs: &Path, key: &PartitionKey, base: Offset) -> PathBuf {
-    SegmentName::first(base).path(logs, key, Part::Segment)
+    SegmentName::first(base).path(logs, key, SegmentFileKind::Segment)
 }
 
 /// Path of that file's index.
 #[must_use]
 pub fn index_path(logs: &Path, key: &PartitionKey, base: Offset) -> PathBuf {
-    SegmentName::first(base).path(logs, key, Part::Index)
+    SegmentName::first(base).path(logs, key, SegmentFileKind::Index)
 }

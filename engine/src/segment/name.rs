@@ -23,13 +23,13 @@ pub(crate) struct SegmentName {
 
 /// What a file of a segment holds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Part {
+pub(crate) enum SegmentFileKind {
     Segment,
     Index,
     Unfinished,
 }
 
-impl Part {
+impl SegmentFileKind {
     fn extension(self) -> &'static str {
         match self {
             Self::Segment => "segment",
@@ -45,7 +45,7 @@ impl SegmentName {
         Self { base, generation: 0 }
     }
 
-    pub(crate) fn path(self, logs: &Path, key: &PartitionKey, part: Part) -> PathBuf {
+    pub(crate) fn path(self, logs: &Path, key: &PartitionKey, part: SegmentFileKind) -> PathBuf {
         let (base, extension) = (self.base, part.extension());
         partition_dir(logs, key).join(match self.generation {
             0 => format!("{base:020}.{extension}"),
@@ -54,9 +54,14 @@ impl SegmentName {
     }
 
     /// Parses a file's name. `None` if the file does not belong to a segment.
-    pub(crate) fn parse(file: &str) -> Option<(Self, Part)> {
+    pub(crate) fn parse(file: &str) -> Option<(Self, SegmentFileKind)> {
         let (stem, extension) = file.split_once('.')?;
-        let mut parts = [Part::Segment, Part::Index, Part::Unfinished].into_iter();
+        let mut parts = [
+            SegmentFileKind::Segment,
+            SegmentFileKind::Index,
+            SegmentFileKind::Unfinished,
+        ]
+        .into_iter();
         let part = parts.find(|part| part.extension() == extension)?;
         let (base, generation) = stem.split_once('-').unwrap_or((stem, "0"));
         let name = Self {

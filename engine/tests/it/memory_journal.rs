@@ -19,7 +19,7 @@ use millrace_engine::{
     log::{LogConfig, LogState},
     memory_journal::{
         Lost,
-        format::{self, Identity, State},
+        format::{self, Identity, MutableHeader},
     },
     recovery::{self, salvage::Salvage},
     shard::Shard,
@@ -503,7 +503,7 @@ const IDENTITY: Identity = Identity {
     shard: ShardId(3),
     incarnation: 9,
 };
-const STATE: State = State {
+const STATE: MutableHeader = MutableHeader {
     released: 41,
     has_journal_failed: false,
 };

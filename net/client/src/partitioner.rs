@@ -16,10 +16,10 @@ type Choose = dyn Fn(&str, Option<&[u8]>, usize) -> Option<usize> + Send + Sync;
 /// }));
 /// ```
 #[derive(Clone, Default)]
-pub struct Partitioner(Kind);
+pub struct Partitioner(PartitionerKind);
 
 #[derive(Default)]
-enum Kind {
+enum PartitionerKind {
     #[default]
     Java,
     Rdkafka,
@@ -28,7 +28,7 @@ enum Kind {
     Custom(AssertUnwindSafe<Arc<Choose>>),
 }
 
-impl Clone for Kind {
+impl Clone for PartitionerKind {
     fn clone(&self) -> Self {
         match self {
             Self::Java => Self::Java,
@@ -43,14 +43,14 @@ impl Partitioner {
     /// like any other. librdkafka calls this partitioner `murmur2_random`.
     #[must_use]
     pub fn java() -> Self {
-        Self(Kind::Java)
+        Self(PartitionerKind::Java)
     }
 
     /// The default of librdkafka, and so of rust-rdkafka and confluent-kafka: `consistent_random`,
     /// the key's CRC-32. An empty key counts as no key.
     #[must_use]
     pub fn rdkafka() -> Self {
-        Self(Kind::Rdkafka)
+        Self(PartitionerKind::Rdkafka)
     }
 
     /// Calls `choose` with the topic, the key and the number of partitions, which is at least 1. It
@@ -60,16 +60,18 @@ impl Partitioner {
     /// `choose` runs under the producer's lock, so it must be quick and must not call the producer.
     #[must_use]
     pub fn custom(choose: impl Fn(&str, Option<&[u8]>, usize) -> Option<usize> + Send + Sync + 'static) -> Self {
-        Self(Kind::Custom(AssertUnwindSafe(Arc::new(choose))))
+        Self(PartitionerKind::Custom(AssertUnwindSafe(Arc::new(choose))))
     }
 
     /// The partition of a record, which may be out of range; `None` if any will do.
     #[inline]
     pub(crate) fn choose(&self, topic: &str, key: Option<&[u8]>, count: usize) -> Option<usize> {
         match &self.0 {
-            Kind::Java => key.map(|key| partition_of(key, count)),
-            Kind::Rdkafka => (key.filter(|key| !key.is_empty())).map(|key| crc32fast::hash(key) as usize % count),
-            Kind::Custom(choose) => (choose.0)(topic, key, count),
+            PartitionerKind::Java => key.map(|key| partition_of(key, count)),
+            PartitionerKind::Rdkafka => {
+                (key.filter(|key| !key.is_empty())).map(|key| crc32fast::hash(key) as usize % count)
+            }
+            PartitionerKind::Custom(choose) => (choose.0)(topic, key, count),
         }
     }
 }
@@ -77,9 +79,9 @@ impl Partitioner {
 impl fmt::Debug for Partitioner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.0 {
-            Kind::Java => "Java",
-            Kind::Rdkafka => "Rdkafka",
-            Kind::Custom(_) => "Custom",
+            PartitionerKind::Java => "Java",
+            PartitionerKind::Rdkafka => "Rdkafka",
+            PartitionerKind::Custom(_) => "Custom",
         })
     }
 }

@@ -12,7 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use millrace_net::{
-    certificates::{KeyStore, Policy, Source},
+    certificates::{KeySource, KeyStore, Policy},
     listener::{self, Listener},
     tls::{self, ClientAuth, TlsAcceptor, TlsSettings},
 };
@@ -28,7 +28,7 @@ fn acceptor_and_client() -> (TlsAcceptor, ClientConnection) {
     fs::write(&keystore, made.signing_key.serialize_pem() + &made.cert.pem()).expect("a file");
     let acceptor = TlsAcceptor::new(TlsSettings {
         keystore: KeyStore {
-            certificates: Source::File(keystore.clone()),
+            certificates: KeySource::File(keystore.clone()),
             key: None,
             password: None,
             key_password: None,

@@ -11,7 +11,7 @@ use millrace_engine::{
 use super::{
     codecs::TopicCodecs,
     replicas::Replicas,
-    schedule::{self, Limits, Round},
+    schedule::{self, CleanerLimits, Round},
 };
 use crate::{
     config::TopicSettings,
@@ -38,7 +38,7 @@ pub(super) async fn round<P: Platform>(replicas: &Replicas<P>) -> bool {
         for (slot, topic) in some.iter().filter_map(|key| replicas.compacted(key)) {
             let horizon = replicas.horizon(&slot);
             let mut config = schedule::config(&topic, horizon);
-            if Limits::of(&context.settings()).is_none() {
+            if CleanerLimits::of(&context.settings()).is_none() {
                 // Only metrics are wanted, and a maximum lag would close the active segment.
                 config.max_lag_ms = i64::MAX;
             }
@@ -92,7 +92,7 @@ async fn clean<P: Platform>(
     passed: Option<Offset>,
 ) -> Option<Result<bool, CleanError>> {
     let context = &replicas.replication.context;
-    let current_limits = || Limits::of(&context.settings()).filter(|_| !context.is_stopping());
+    let current_limits = || CleanerLimits::of(&context.settings()).filter(|_| !context.is_stopping());
     let limits = current_limits().filter(|_| !context.shared.static_settings.stops_cleaner())?;
     let (slot, topic) = replicas.compacted(&key)?;
     if replicas.with_notes(key, |notes| notes.retry_at_ms > Some(context.monotonic_ms())) {

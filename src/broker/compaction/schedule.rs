@@ -24,12 +24,12 @@ const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from
 
 /// What the cleaners of all shards may use together.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) struct Limits {
+pub(super) struct CleanerLimits {
     map_bytes: u64,
     pub(super) bytes_per_second: u64,
 }
 
-impl Limits {
+impl CleanerLimits {
     /// `None` if the cleaner is turned off.
     pub(super) fn of(settings: &BrokerSettings) -> Option<Self> {
         let map_bytes = settings.log_cleaner_dedupe_buffer_size.0.min(settings.memory.0 / 8);
@@ -163,7 +163,7 @@ mod tests {
     fn a_lone_pass_has_the_brokers_limits() {
         let given = StaticSettings::default();
         let limits = |name: &'static str, value: &'static str| {
-            let limits = Limits::of(&given.broker(|asked| (asked == name).then_some(value)))?;
+            let limits = CleanerLimits::of(&given.broker(|asked| (asked == name).then_some(value)))?;
             let (map_bytes, _) = limits.take_map(&Pool::new(63), u64::MAX);
             Some((map_bytes >> 20, limits.bytes_per_second))
         };
@@ -179,7 +179,7 @@ mod tests {
 
     #[test]
     fn a_pass_takes_what_its_records_need_of_what_other_passes_leave() {
-        let limits = Limits::of(&StaticSettings::default().broker(|_| None)).expect("it is on");
+        let limits = CleanerLimits::of(&StaticSettings::default().broker(|_| None)).expect("it is on");
         let pool = Pool::new(4);
         let running = [1 << 18, u64::MAX, u64::MAX].map(|records| limits.take_map(&pool, records));
         assert_eq!(running.each_ref().map(|(bytes, _)| bytes >> 20), [18, 110, 32]);

@@ -14,8 +14,8 @@ use super::{
         ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement, SslClientAuth, TlsVersion,
     },
     cpu_list::CpuList,
-    tables::{Entry, Scope, define_broker_settings, is_dynamic, settings_struct},
-    value::{ByteSize, Decimal, Kind::*},
+    tables::{Scope, SettingRow, define_broker_settings, is_dynamic, settings_struct},
+    value::{ByteSize, Decimal, ValueKind::*},
 };
 
 /// Smallest value of the setting `memory`, bytes: each part of it still gets a few MiB.

@@ -8,7 +8,7 @@ use millrace_net::{
 };
 use toml::de::{DeTable, DeValue};
 
-use super::{errors::ConfigError, kafka_names::of_listener, tables::find_broker_setting, value::Kind};
+use super::{errors::ConfigError, kafka_names::of_listener, tables::find_broker_setting, value::ValueKind};
 
 /// What to do about two names of which TOML takes one only.
 const NAME_HINT: &str = "Remove the line if the setting is there twice. If the name continues that of another \
@@ -101,7 +101,7 @@ fn separator(name: &str) -> Option<&'static str> {
     match (name, find_broker_setting(name).map(|entry| entry.kind)) {
         ("super.users", _) => Some(";"),
         ("ssl.keystore.certificate.chain" | "ssl.truststore.certificates", _) => Some("\n"),
-        ("ssl.principal.mapping.rules", _) | (_, None | Some(Kind::Levels)) => Some(","),
+        ("ssl.principal.mapping.rules", _) | (_, None | Some(ValueKind::Levels)) => Some(","),
         (_, Some(kind)) => kind.is_list().then_some(","),
     }
 }

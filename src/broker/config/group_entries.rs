@@ -4,8 +4,8 @@ use millrace_cluster::{controller::topics::check_name, group::settings::OffsetRe
 
 use super::{
     entries::INT,
-    tables::{Entry, Scope, optional},
-    value::Kind::{Bool, Int, List, Long, OneOf, Text},
+    tables::{Scope, SettingRow, optional},
+    value::ValueKind::{Bool, Int, List, Long, OneOf, Text},
 };
 
 /// The group setting that names its dead-letter topic.
@@ -26,7 +26,7 @@ macro_rules! entries {
         $(#[doc = $doc:literal])+
         $name:literal, $kind:expr, $default:literal $(, default in $broker:literal)?;
     )+})+) => {
-        &[$($(Entry {
+        &[$($(SettingRow {
             name: $name,
             kind: $kind,
             default: $default,
@@ -37,7 +37,7 @@ macro_rules! entries {
     };
 }
 
-pub(super) const GROUP: &[Entry] = entries! {
+pub(super) const GROUP: &[SettingRow] = entries! {
     "Consumer protocol" {
         /// A member that sends no heartbeat for this long is removed.
         "consumer.session.timeout.ms", Int(1, INT), "45000", default in "group.consumer.session.timeout.ms";
@@ -126,7 +126,7 @@ pub(super) const GROUP: &[Entry] = entries! {
 };
 
 /// The broker settings with the minimum and the maximum of a group setting, if it has them.
-pub(super) fn bounds_of(entry: &Entry) -> Option<[String; 2]> {
+pub(super) fn bounds_of(entry: &SettingRow) -> Option<[String; 2]> {
     let Scope::Group { broker: Some(_) } = entry.scope else {
         return None;
     };

@@ -19,7 +19,7 @@ use super::{
     dynamic::dynamic_value,
     group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, OFFSET_RESET, STANDBYS, STANDBYS_MAX, bounds_of},
     static_settings::StaticSettings,
-    tables::{Entry, Scope, find_group_setting},
+    tables::{Scope, SettingRow, find_group_setting},
     value::{self, Value},
 };
 
@@ -130,7 +130,7 @@ impl<'a> GroupSources<'a> {
     /// The group's own value, brought within this broker's bounds. A value that this version does not
     /// know, as another version on another node may have taken it, counts as not set.
     #[must_use]
-    pub(crate) fn own_value(self, entry: &Entry) -> Option<String> {
+    pub(crate) fn own_value(self, entry: &SettingRow) -> Option<String> {
         let value = entry.check(self.own?.get(entry.name)?).ok()?;
         Some(match (self.bounds(entry), value.parse::<i32>()) {
             (Some(bounds), Ok(number)) => number.max(*bounds.start()).min(*bounds.end()).to_string(),
@@ -186,7 +186,7 @@ impl<'a> GroupSources<'a> {
         value::read(name, &self.own_value(entry).map_or_else(default, Cow::Owned))
     }
 
-    fn bounds(self, entry: &Entry) -> Option<RangeInclusive<i32>> {
+    fn bounds(self, entry: &SettingRow) -> Option<RangeInclusive<i32>> {
         let [min, max] = bounds_of(entry)?.map(|name| self.broker_value(&name));
         Some(min..=max)
     }

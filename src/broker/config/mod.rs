@@ -78,4 +78,4 @@ pub(crate) use tiering::{TopicTiering, is_tiered};
 pub(crate) use tiering_rules::{check_mirrored, check_topic};
 pub use topic_entries::TopicSettings;
 pub(crate) use users::{ListenerUsers, ScramUsers, new_credential};
-pub use value::{ByteSize, Decimal, Kind};
+pub use value::{ByteSize, Decimal, ValueKind};

@@ -10,8 +10,8 @@ use super::{
     alterable::CLUSTER_WIDE,
     group_entries::bounds_of,
     kafka_names,
-    tables::{Entry, Scope, broker_settings, group_settings, topic_settings},
-    value::{ByteSize, Kind, Unit},
+    tables::{Scope, SettingRow, broker_settings, group_settings, topic_settings},
+    value::{ByteSize, Unit, ValueKind},
 };
 
 /// Columns of the text.
@@ -45,7 +45,7 @@ pub fn for_terminal() -> String {
 /// The reference for scripts: a list with an object for each setting.
 #[must_use]
 pub fn as_json() -> Value {
-    let object = |entry: &Entry| {
+    let object = |entry: &SettingRow| {
         let scope = match entry.scope {
             Scope::Broker { .. } => "broker",
             Scope::Topic { .. } => "topic",
@@ -77,7 +77,7 @@ pub fn as_toml() -> String {
         _ = writeln!(out, "\n{}", textwrap::fill(entry.doc, comment));
         let is_plain = matches!(
             entry.kind,
-            Kind::Int(..) | Kind::Long(..) | Kind::IntOr(..) | Kind::Bool
+            ValueKind::Int(..) | ValueKind::Long(..) | ValueKind::IntOr(..) | ValueKind::Bool
         );
         let quote = if is_plain { "" } else { "\"" };
         // TOML does not take `a = 1` with `a.b = 2`, but with `"a.b" = 2`.
@@ -131,7 +131,7 @@ fn as_markdown() -> String {
     out
 }
 
-fn sections() -> [(&'static str, Vec<&'static Entry>); 3] {
+fn sections() -> [(&'static str, Vec<&'static SettingRow>); 3] {
     [
         ("broker settings", broker_settings().collect()),
         ("topic settings", topic_settings().collect()),
@@ -142,7 +142,7 @@ fn sections() -> [(&'static str, Vec<&'static Entry>); 3] {
 const DEFAULT: &str = "Default";
 
 /// What the registry knows of a setting beside its description, each with a label.
-fn facts(entry: &Entry) -> impl Iterator<Item = (&'static str, String)> {
+fn facts(entry: &SettingRow) -> impl Iterator<Item = (&'static str, String)> {
     let (is_dynamic, of_topics, of_groups) = match entry.scope {
         Scope::Broker { dynamic } => (dynamic, None, None),
         Scope::Topic { broker } => (false, broker, None),
@@ -170,30 +170,32 @@ fn facts(entry: &Entry) -> impl Iterator<Item = (&'static str, String)> {
 }
 
 /// Unit and range; `None` for any text.
-fn type_of(entry: &Entry) -> Option<String> {
+fn type_of(entry: &SettingRow) -> Option<String> {
     let number = Unit::of(entry.name).map_or("integer", Unit::name);
     Some(match entry.kind {
-        Kind::Int(i64::MIN, _) | Kind::Long(i64::MIN, _) => number.into(),
-        Kind::Int(min, max) | Kind::Long(min, max) if max < i64::from(i32::MAX) => format!("{number}, {min} to {max}"),
-        Kind::Int(min, _) | Kind::Long(min, _) => format!("{number}, at least {min}"),
-        Kind::IntOr(other, min, max) => format!("{number}, {min} to {max} or {other}"),
-        Kind::Bool => "true or false".into(),
-        Kind::Text => return None,
-        Kind::Password => "text that is never shown".into(),
-        Kind::Size(min) => format!("size such as 512MiB or 2GiB, at least {}", ByteSize(min)),
-        Kind::Ratio => "number from 0 to 1".into(),
-        Kind::Positive => "number above 0".into(),
-        Kind::List => "comma-separated list".into(),
-        Kind::OneOf(["", words @ ..]) => format!("empty or {}", words.join(", ")),
-        Kind::OneOf(words) => words.join(", "),
-        Kind::ListOf(words) => format!("comma-separated list of {}", words.join(", ")),
-        Kind::Replicas => "comma-separated list of PARTITION:BROKER, or *".into(),
-        Kind::Levels => "level, or levels by module".into(),
+        ValueKind::Int(i64::MIN, _) | ValueKind::Long(i64::MIN, _) => number.into(),
+        ValueKind::Int(min, max) | ValueKind::Long(min, max) if max < i64::from(i32::MAX) => {
+            format!("{number}, {min} to {max}")
+        }
+        ValueKind::Int(min, _) | ValueKind::Long(min, _) => format!("{number}, at least {min}"),
+        ValueKind::IntOr(other, min, max) => format!("{number}, {min} to {max} or {other}"),
+        ValueKind::Bool => "true or false".into(),
+        ValueKind::Text => return None,
+        ValueKind::Password => "text that is never shown".into(),
+        ValueKind::Size(min) => format!("size such as 512MiB or 2GiB, at least {}", ByteSize(min)),
+        ValueKind::Ratio => "number from 0 to 1".into(),
+        ValueKind::Positive => "number above 0".into(),
+        ValueKind::List => "comma-separated list".into(),
+        ValueKind::OneOf(["", words @ ..]) => format!("empty or {}", words.join(", ")),
+        ValueKind::OneOf(words) => words.join(", "),
+        ValueKind::ListOf(words) => format!("comma-separated list of {}", words.join(", ")),
+        ValueKind::Replicas => "comma-separated list of PARTITION:BROKER, or *".into(),
+        ValueKind::Levels => "level, or levels by module".into(),
     })
 }
 
 /// A default that is hard to read, in other words: 604800000 ms are 7 days.
-fn explained(entry: &Entry) -> Option<String> {
+fn explained(entry: &SettingRow) -> Option<String> {
     if entry.default.parse() == Ok(f64::MAX) {
         return Some("no limit".into());
     }

@@ -16,7 +16,7 @@ use super::{
     retired,
     static_settings::{MECHANISMS, StaticSettings},
     suggestions,
-    tables::{Entry, find_broker_setting},
+    tables::{SettingRow, find_broker_setting},
     tiering::DEFAULT_BACKUP,
     users::ListenerUsers,
 };
@@ -503,7 +503,7 @@ fn check_other_nodes(settings: &StaticSettings, of_kafka: &BTreeMap<String, Give
 }
 
 /// Checks a value by the entry of its setting.
-pub(super) fn check(entry: &Entry, origin: Origin, value: &str) -> Result<Given, ConfigError> {
+pub(super) fn check(entry: &SettingRow, origin: Origin, value: &str) -> Result<Given, ConfigError> {
     match entry.check(value) {
         Ok(value) => Ok(Given { origin, value }),
         Err(reason) => Err(ConfigError::Invalid { origin, reason }),

@@ -10,7 +10,7 @@ use super::{
     container_tasks::ContainerTasks,
     entries::BrokerSettings,
     kerberos::{self, KerberosSettings},
-    tables::{Entry, Scope, find_broker_setting, find_topic_setting},
+    tables::{Scope, SettingRow, find_broker_setting, find_topic_setting},
     topic_entries::TopicSettings,
     users::ListenerUsers,
 };
@@ -312,11 +312,11 @@ impl StaticSettings {
     }
 }
 
-fn entry(name: &str) -> &'static Entry {
+fn entry(name: &str) -> &'static SettingRow {
     find_broker_setting(name).unwrap_or_else(|| panic!("no broker setting {name}"))
 }
 
-fn topic_entry(name: &str) -> &'static Entry {
+fn topic_entry(name: &str) -> &'static SettingRow {
     find_topic_setting(name).unwrap_or_else(|| panic!("no topic setting {name}"))
 }
 
@@ -330,7 +330,7 @@ mod tests {
     use crate::config::{
         choices::{CleanupPolicy, CompressionType},
         tables::{broker_settings, topic_settings},
-        value::{ByteSize, Kind},
+        value::{ByteSize, ValueKind},
     };
 
     fn set(values: &[(&'static str, &str)]) -> StaticSettings {
@@ -339,11 +339,11 @@ mod tests {
     }
 
     /// The smallest and the largest number, and every word, that a kind allows.
-    fn extremes(kind: Kind) -> Vec<String> {
+    fn extremes(kind: ValueKind) -> Vec<String> {
         match kind {
-            Kind::Int(min, max) | Kind::Long(min, max) => vec![min.to_string(), max.to_string()],
-            Kind::IntOr(other, min, max) => [other, min, max].map(|n| n.to_string()).into(),
-            Kind::OneOf(words) | Kind::ListOf(words) => words.iter().map(|w| (*w).to_owned()).collect(),
+            ValueKind::Int(min, max) | ValueKind::Long(min, max) => vec![min.to_string(), max.to_string()],
+            ValueKind::IntOr(other, min, max) => [other, min, max].map(|n| n.to_string()).into(),
+            ValueKind::OneOf(words) | ValueKind::ListOf(words) => words.iter().map(|w| (*w).to_owned()).collect(),
             _ => Vec::new(),
         }
     }

@@ -7,7 +7,7 @@ use super::{
     group_entries::{GROUP, check_text},
     object_store, tiering,
     topic_entries::TOPIC,
-    value::Kind,
+    value::ValueKind,
 };
 
 /// What a setting belongs to.
@@ -32,11 +32,11 @@ pub enum Scope {
 
 /// One setting.
 #[derive(Clone, Copy, Debug)]
-pub struct Entry {
+pub struct SettingRow {
     /// Kafka's name where Kafka has the setting.
     pub name: &'static str,
     /// Type and bounds.
-    pub kind: Kind,
+    pub kind: ValueKind,
     /// Default, in canonical form.
     pub default: &'static str,
     /// What it belongs to.
@@ -47,7 +47,7 @@ pub struct Entry {
     pub doc: &'static str,
 }
 
-impl Entry {
+impl SettingRow {
     /// Checks a value and returns it in canonical form.
     ///
     /// # Errors
@@ -95,39 +95,39 @@ fn check_registry_url(urls: &str) -> Result<String, String> {
 }
 
 /// All broker settings.
-pub(crate) fn broker_settings() -> impl Iterator<Item = &'static Entry> {
+pub(crate) fn broker_settings() -> impl Iterator<Item = &'static SettingRow> {
     BROKER.iter().chain(TOPIC.iter().filter(|e| is_of_broker(e)))
 }
 
 /// All topic settings.
-pub(crate) fn topic_settings() -> impl Iterator<Item = &'static Entry> {
+pub(crate) fn topic_settings() -> impl Iterator<Item = &'static SettingRow> {
     TOPIC.iter().filter(|e| !is_of_broker(e))
 }
 
 /// All group settings.
-pub(crate) fn group_settings() -> impl Iterator<Item = &'static Entry> {
+pub(crate) fn group_settings() -> impl Iterator<Item = &'static SettingRow> {
     GROUP.iter()
 }
 
 /// A group setting.
 #[must_use]
-pub(crate) fn find_group_setting(name: &str) -> Option<&'static Entry> {
+pub(crate) fn find_group_setting(name: &str) -> Option<&'static SettingRow> {
     group_settings().find(|e| e.name == name)
 }
 
-fn is_of_broker(entry: &Entry) -> bool {
+fn is_of_broker(entry: &SettingRow) -> bool {
     matches!(entry.scope, Scope::Broker { .. })
 }
 
 /// A broker setting.
 #[must_use]
-pub fn find_broker_setting(name: &str) -> Option<&'static Entry> {
+pub fn find_broker_setting(name: &str) -> Option<&'static SettingRow> {
     broker_settings().find(|e| e.name == name)
 }
 
 /// A topic setting.
 #[must_use]
-pub(crate) fn find_topic_setting(name: &str) -> Option<&'static Entry> {
+pub(crate) fn find_topic_setting(name: &str) -> Option<&'static SettingRow> {
     topic_settings().find(|e| e.name == name)
 }
 
@@ -211,8 +211,8 @@ macro_rules! define_broker_settings {
         }
 
         /// Broker settings, but for defaults of topic settings.
-        pub(super) const BROKER: &[Entry] = &[
-            $($(Entry {
+        pub(super) const BROKER: &[SettingRow] = &[
+            $($(SettingRow {
                 name: $name,
                 kind: $kind,
                 default: $default,
@@ -220,7 +220,7 @@ macro_rules! define_broker_settings {
                 group: $group,
                 doc: concat!($($doc),+).trim_ascii(),
             },)+)+
-            $($(Entry {
+            $($(SettingRow {
                 name: $other,
                 kind: $other_kind,
                 default: $other_default,
@@ -271,8 +271,8 @@ macro_rules! define_topic_settings {
         }
 
         /// Topic settings, and the broker settings that have their defaults.
-        pub(super) const TOPIC: &[Entry] = &[
-            $($(Entry {
+        pub(super) const TOPIC: &[SettingRow] = &[
+            $($(SettingRow {
                 name: $name,
                 kind: $kind,
                 default: $default,
@@ -280,7 +280,7 @@ macro_rules! define_topic_settings {
                 group: $group,
                 doc: concat!($($doc),+).trim_ascii(),
             },)+)+
-            $($(Entry {
+            $($(SettingRow {
                 name: $other,
                 kind: $other_kind,
                 default: $other_default,
@@ -288,7 +288,7 @@ macro_rules! define_topic_settings {
                 group: $other_group,
                 doc: concat!($($other_doc),+).trim_ascii(),
             },)+)+
-            $($($(Entry {
+            $($($(SettingRow {
                 name: $broker,
                 kind: $kind,
                 default: $default,
@@ -296,7 +296,7 @@ macro_rules! define_topic_settings {
                 group: "Defaults of topic settings",
                 doc: concat!("Default of the topic setting `", $name, "`."),
             },)?)+)+
-            $($($(Entry {
+            $($($(SettingRow {
                 name: $other_broker,
                 kind: $other_kind,
                 default: $other_default,

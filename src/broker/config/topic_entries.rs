@@ -7,8 +7,8 @@ use super::{
     choices::{CleanupPolicy, CommitQuorum, CompressionType, Durability, TimestampType},
     dynamic::ChosenRetentions,
     entries::{INT, MAX},
-    tables::{Entry, Scope, define_topic_settings, optional, settings_struct},
-    value::{ByteSize, Decimal, Kind::*},
+    tables::{Scope, SettingRow, define_topic_settings, optional, settings_struct},
+    value::{ByteSize, Decimal, ValueKind::*},
 };
 
 const SUBJECT_STRATEGIES: &[&str] = &["io.confluent.kafka.serializers.subject.TopicNameStrategy"];

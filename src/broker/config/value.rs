@@ -10,7 +10,7 @@ use super::units;
 
 /// Type and bounds of a value.
 #[derive(Clone, Copy, Debug)]
-pub enum Kind {
+pub enum ValueKind {
     /// A 32-bit integer between two bounds, both included.
     Int(i64, i64),
     /// A 64-bit integer between two bounds, both included.
@@ -41,7 +41,7 @@ pub enum Kind {
     Positive,
 }
 
-impl Kind {
+impl ValueKind {
     /// Kafka's number for the type (ConfigDef.Type in DescribeConfigs, KIP-569).
     #[must_use]
     pub fn code(self) -> i8 {
@@ -302,7 +302,7 @@ pub(super) trait Value: Sized {
 /// Reads the checked text of a setting.
 ///
 /// # Panics
-/// If the setting's type cannot hold every value that its [`Kind`] allows: a test reads the
+/// If the setting's type cannot hold every value that its [`ValueKind`] allows: a test reads the
 /// smallest and the largest of each.
 pub(super) fn read<V: Value>(name: &str, text: &str) -> V {
     V::read(text, Unit::of(name)).unwrap_or_else(|| panic!("the type of {name} cannot hold {text:?}"))
@@ -468,7 +468,7 @@ mod tests {
     fn lists_are_read_by_element() {
         assert_eq!(read::<Vec<String>>("peers", ""), Vec::<String>::new());
         assert_eq!(read::<Vec<String>>("peers", "1@a:1,2@b:2"), ["1@a:1", "2@b:2"]);
-        let kept = Kind::List.check("peers", " 1@a:1 , 2@b:2");
+        let kept = ValueKind::List.check("peers", " 1@a:1 , 2@b:2");
         assert_eq!(kept.as_deref(), Ok("1@a:1,2@b:2"));
     }
 
@@ -478,29 +478,29 @@ mod tests {
             ("WARN", "WARN"),
             ("info, millrace_engine=debug", "info,millrace_engine=debug"),
         ] {
-            assert_eq!(Kind::Levels.check("logging.level", value).as_deref(), Ok(levels));
+            assert_eq!(ValueKind::Levels.check("logging.level", value).as_deref(), Ok(levels));
         }
     }
 
     #[test]
     fn what_a_kind_does_not_allow_is_refused_with_what_it_does() {
         for (kind, value, why) in [
-            (Kind::Int(1, 9), "10", "between 1 and 9"),
-            (Kind::Long(0, 9), "x", "a whole number from 0 to 9"),
-            (Kind::IntOr(-1, 1, 9), "0", "between 1 and 9 or equal to -1"),
-            (Kind::Bool, "yes", "true or false"),
-            (Kind::Size(64 << 20), "63MiB", "at least 64MiB"),
-            (Kind::Size(0), "much", "for example 512MiB"),
-            (Kind::Ratio, "1.1", "from 0 to 1"),
-            (Kind::Positive, "0", "above 0"),
-            (Kind::Positive, "NaN", "above 0"),
-            (Kind::OneOf(&["a", "b"]), "c", "one of: a, b"),
-            (Kind::ListOf(&["a", "b"]), "a,", "must not be empty"),
-            (Kind::Replicas, "1", "[partitionId]:[brokerId]"),
-            (Kind::Levels, "", "error, warn, info"),
-            (Kind::Levels, "warning", "error, warn, info"),
-            (Kind::Levels, "info,millrace_engine", "levels by module"),
-            (Kind::Levels, "info,", "error, warn, info"),
+            (ValueKind::Int(1, 9), "10", "between 1 and 9"),
+            (ValueKind::Long(0, 9), "x", "a whole number from 0 to 9"),
+            (ValueKind::IntOr(-1, 1, 9), "0", "between 1 and 9 or equal to -1"),
+            (ValueKind::Bool, "yes", "true or false"),
+            (ValueKind::Size(64 << 20), "63MiB", "at least 64MiB"),
+            (ValueKind::Size(0), "much", "for example 512MiB"),
+            (ValueKind::Ratio, "1.1", "from 0 to 1"),
+            (ValueKind::Positive, "0", "above 0"),
+            (ValueKind::Positive, "NaN", "above 0"),
+            (ValueKind::OneOf(&["a", "b"]), "c", "one of: a, b"),
+            (ValueKind::ListOf(&["a", "b"]), "a,", "must not be empty"),
+            (ValueKind::Replicas, "1", "[partitionId]:[brokerId]"),
+            (ValueKind::Levels, "", "error, warn, info"),
+            (ValueKind::Levels, "warning", "error, warn, info"),
+            (ValueKind::Levels, "info,millrace_engine", "levels by module"),
+            (ValueKind::Levels, "info,", "error, warn, info"),
         ] {
             let refused = kind.check("some.setting", value).expect_err(value);
             assert!(refused.contains(why) && refused.contains("some.setting"), "{refused}");

@@ -171,7 +171,7 @@ impl JournalRecord {
 
 /// What a journal folder is compared with.
 #[derive(Debug)]
-pub(super) struct Stored {
+pub(super) struct StoredIdentity {
     /// The data folder's absolute path, if it exists.
     pub(super) dir: PathBuf,
     pub(super) is_new: bool,
@@ -180,7 +180,7 @@ pub(super) struct Stored {
     pub(super) journal: JournalRecord,
 }
 
-impl Stored {
+impl StoredIdentity {
     /// That of a data folder that no broker has made yet.
     pub(super) fn new(dir: &Path) -> Self {
         Self {
@@ -194,14 +194,14 @@ impl Stored {
 }
 
 /// That of an existing data folder; `None` if its identity file is damaged.
-pub(super) fn stored(dir: &Path) -> Option<Stored> {
+pub(super) fn stored(dir: &Path) -> Option<StoredIdentity> {
     let table: toml::Table = fs::read_to_string(dir.join(FILE)).ok()?.parse().ok()?;
-    Some(Stored {
+    Some(StoredIdentity {
         is_new: !table.contains_key("generation"),
         node_id: node_id(dir)?,
         directory_id: table.get("directory_id")?.as_str()?.parse().ok()?,
         journal: JournalRecord::of(&table),
-        ..Stored::new(dir)
+        ..StoredIdentity::new(dir)
     })
 }
 
@@ -433,13 +433,13 @@ impl Identity {
         Ok(())
     }
 
-    pub(super) fn stored(&self) -> Stored {
-        Stored {
+    pub(super) fn stored(&self) -> StoredIdentity {
+        StoredIdentity {
             is_new: self.is_new,
             node_id: self.node_id,
             directory_id: self.directory_id,
             journal: self.journal.clone(),
-            ..Stored::new(&self.dir)
+            ..StoredIdentity::new(&self.dir)
         }
     }
 

@@ -140,7 +140,7 @@ fn memory_of_host(meminfo: &str) -> Option<u64> {
 
 /// A cgroup that this process belongs to.
 #[derive(PartialEq, Eq, Debug)]
-struct Group {
+struct Cgroup {
     /// Where its hierarchy is mounted.
     mount: PathBuf,
     /// Its path there. Its parents' limits apply, too.
@@ -151,7 +151,7 @@ struct Group {
 
 /// The cgroups in `/proc/self/cgroup` that `/proc/self/mountinfo` has a mount for (cgroups(7),
 /// proc_pid_mountinfo(5)).
-fn groups(cgroup: &str, mountinfo: &str, controller: &Controller) -> Vec<Group> {
+fn groups(cgroup: &str, mountinfo: &str, controller: &Controller) -> Vec<Cgroup> {
     let mut found = Vec::new();
     for line in cgroup.lines() {
         let mut parts = line.splitn(3, ':').skip(1);
@@ -180,7 +180,7 @@ fn groups(cgroup: &str, mountinfo: &str, controller: &Controller) -> Vec<Group> 
             // A container can see a part of the hierarchy only: its own cgroup, or another.
             let below = Path::new(path).strip_prefix(unescape(root)).unwrap_or(Path::new(""));
             let is_inside = below.components().all(|c| matches!(c, Component::Normal(_)));
-            found.push(Group {
+            found.push(Cgroup {
                 mount: unescape(point).into(),
                 below: if is_inside { below.into() } else { PathBuf::new() },
                 files,

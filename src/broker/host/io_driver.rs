@@ -2,7 +2,7 @@
 
 use std::{fs, io};
 
-use millrace_runtime::{IoDriver, Refusal};
+use millrace_runtime::{DriverRefusal, IoDriver};
 use rustix::io::Errno;
 
 use crate::config::StaticSettings;
@@ -35,15 +35,15 @@ pub fn advice(settings: &StaticSettings) -> Option<String> {
 }
 
 /// The cause of a refusal, and what to do about it.
-pub(super) fn remedy(refusal: &Refusal) -> String {
+pub(super) fn remedy(refusal: &DriverRefusal) -> String {
     match refusal {
-        Refusal::Call { call, source } => {
+        DriverRefusal::Call { call, source } => {
             let disabled = fs::read_to_string("/proc/sys/kernel/io_uring_disabled").ok();
             let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
             let has_filter = status.lines().any(|line| line.split_whitespace().eq(["Seccomp:", "2"]));
             why_no_io_uring(call, source, disabled.as_deref().map(str::trim), has_filter)
         }
-        Refusal::LockedMemory { .. } => format!("{refusal}: {RAISE_MEMLOCK}"),
+        DriverRefusal::LockedMemory { .. } => format!("{refusal}: {RAISE_MEMLOCK}"),
         _ => refusal.to_string(),
     }
 }

@@ -41,7 +41,7 @@ struct Seen {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Change {
+enum CoreChange {
     /// Shards may run on any core.
     Leave,
     /// Each shard goes back to its core.
@@ -60,14 +60,14 @@ struct Decision {
 }
 
 impl Decision {
-    fn look(&mut self, now: Duration, seen: Seen) -> Option<Change> {
+    fn look(&mut self, now: Duration, seen: Seen) -> Option<CoreChange> {
         if let Some(left) = self.left {
             if now.saturating_sub(left) < AWAY.pause(self.returns) {
                 return None;
             }
             self.left = None;
             self.returns += 1;
-            return Some(Change::Return);
+            return Some(CoreChange::Return);
         }
         let is_better_elsewhere = seen.waiting > WAITING_MAX && seen.idle > IDLE_MIN;
         self.looks = if is_better_elsewhere { self.looks + 1 } else { 0 };
@@ -76,7 +76,7 @@ impl Decision {
         }
         self.looks = 0;
         self.left = Some(now);
-        Some(Change::Leave)
+        Some(CoreChange::Leave)
     }
 }
 
@@ -150,15 +150,15 @@ impl ShardThreads {
         };
         self.shards.lock().unwrap_or_else(PoisonError::into_inner).push(shard);
         if self.wanted == ShardPlacement::Floating {
-            self.apply(Change::Leave);
+            self.apply(CoreChange::Leave);
         }
     }
 
-    fn apply(&self, change: Change) {
+    fn apply(&self, change: CoreChange) {
         for shard in self.shards.lock().unwrap_or_else(PoisonError::into_inner).iter() {
             let cores = match change {
-                Change::Leave => set_of(&self.allowed),
-                Change::Return => set_of(&[shard.core]),
+                CoreChange::Leave => set_of(&self.allowed),
+                CoreChange::Return => set_of(&[shard.core]),
             };
             if let Err(error) = sched_setaffinity(Some(shard.thread), &cores) {
                 tracing::warn!(core = shard.core, %error, "cannot set the cores of a shard: it runs where it did");
@@ -185,12 +185,12 @@ impl ShardThreads {
             };
             self.apply(change);
             match change {
-                Change::Leave => tracing::info!(
+                CoreChange::Leave => tracing::info!(
                     waiting_percent = (100.0 * seen.waiting).round(),
                     idle_percent = (100.0 * seen.idle).round(),
                     "other programs use the shards' cores while others are idle: shards may leave their cores"
                 ),
-                Change::Return => {
+                CoreChange::Return => {
                     tracing::info!("shards are on their own cores again, to see whether these are free")
                 }
             }
@@ -242,12 +242,12 @@ mod tests {
             changes.extend(decision.look(now, seen).map(|change| (second, change)));
         }
         let expected = [
-            (5, Change::Leave),
-            (305, Change::Return),
-            (315, Change::Leave),
-            (915, Change::Return),
-            (925, Change::Leave),
-            (2_125, Change::Return),
+            (5, CoreChange::Leave),
+            (305, CoreChange::Return),
+            (315, CoreChange::Leave),
+            (915, CoreChange::Return),
+            (925, CoreChange::Leave),
+            (2_125, CoreChange::Return),
         ];
         assert_eq!(changes, expected);
     }

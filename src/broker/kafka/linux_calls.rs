@@ -13,21 +13,21 @@ use serde_json::Value;
 use super::{auth::password::UsedPassword, common::topics, connection::login, service::Service};
 use crate::{
     error::BrokerError,
-    mirror::api::{Command, Refusal},
+    mirror::api::{Command, MirrorRefusal},
     node::controller::CaughtUp,
     partitions::{self, Given, Isolation, Read},
-    registry_topic::client::{self as registry_topic, Found, Position, TopicError},
+    registry_topic::client::{self as registry_topic, Position, ReadRecords, TopicError},
     replication::{
         calls::Channel,
         node_calls::{self, NodeCallError},
     },
-    tiering::reads::reader::Reader,
+    tiering::reads::reader::StoreReader,
 };
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
 /// As [`Mirrors::run`](crate::mirror::Mirrors::run).
-pub fn run_mirror_command(service: &Service, command: Command) -> Boxed<'_, Result<Value, Refusal>> {
+pub fn run_mirror_command(service: &Service, command: Command) -> Boxed<'_, Result<Value, MirrorRefusal>> {
     Box::pin(async move { service.mirrors().run(command).await })
 }
 
@@ -54,7 +54,7 @@ pub fn read_waiting<'a>(
 ) -> Boxed<'a, Result<Given, BrokerError>> {
     Box::pin(partitions::read_waiting(
         &service.replication,
-        &Reader::Broker,
+        &StoreReader::Broker,
         read,
         Isolation::Committed,
         patience,
@@ -73,7 +73,7 @@ pub fn inspect(
 }
 
 /// As [`registry_topic::read`].
-pub fn read_registry_topic(service: &Service, from: Position) -> Boxed<'_, Result<Found, TopicError>> {
+pub fn read_registry_topic(service: &Service, from: Position) -> Boxed<'_, Result<ReadRecords, TopicError>> {
     Box::pin(registry_topic::read(&service.node, from))
 }
 

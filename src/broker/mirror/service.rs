@@ -13,7 +13,7 @@ use super::{
     model::stored,
     records::{fetcher, verify},
     shared::{
-        calls::{self, Kind, Subject},
+        calls::{self, MirrorCallKind, Subject},
         reports,
         state::{Mirror, Mirrors},
     },
@@ -69,24 +69,24 @@ fn start_new<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, image: &Image) {
 }
 
 async fn serve<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, call: &[u8]) -> Bytes {
-    match Kind::of(call) {
-        Some(Kind::Report) => calls::respond_on_shards(mirrors, call, reports::report).await,
-        Some(Kind::Abort) => calls::respond_on_shards(mirrors, call, reports::abort).await,
-        Some(Kind::Compare) => calls::respond_on_shards(mirrors, call, verify::compare).await,
-        Some(Kind::Describe) => calls::respond_on_shards(mirrors, call, descriptions::append).await,
-        Some(Kind::Commit) => {
+    match MirrorCallKind::of(call) {
+        Some(MirrorCallKind::Report) => calls::respond_on_shards(mirrors, call, reports::report).await,
+        Some(MirrorCallKind::Abort) => calls::respond_on_shards(mirrors, call, reports::abort).await,
+        Some(MirrorCallKind::Compare) => calls::respond_on_shards(mirrors, call, verify::compare).await,
+        Some(MirrorCallKind::Describe) => calls::respond_on_shards(mirrors, call, descriptions::append).await,
+        Some(MirrorCallKind::Commit) => {
             let commit = async |subject, offsets| groups::commit(mirrors, subject, offsets).await;
             calls::respond(mirrors, call, commit).await
         }
-        Some(Kind::Held) => {
+        Some(MirrorCallKind::Held) => {
             let list = async |subject, partitions| stale_offsets::held(mirrors, subject, partitions).await;
             calls::respond(mirrors, call, list).await
         }
-        Some(Kind::Forget) => {
+        Some(MirrorCallKind::Forget) => {
             let forget = async |subject, groups| stale_offsets::forget(mirrors, subject, groups).await;
             calls::respond(mirrors, call, forget).await
         }
-        Some(Kind::Problems) => {
+        Some(MirrorCallKind::Problems) => {
             let problems = async |subject: Subject, _: Vec<()>| {
                 let mirror = mirrors.running.borrow().get(&subject.name).cloned();
                 vec![Ok(mirror
@@ -95,7 +95,7 @@ async fn serve<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, call: &[u8]) -> Bytes 
             };
             calls::respond(mirrors, call, problems).await
         }
-        Some(Kind::Reach) => {
+        Some(MirrorCallKind::Reach) => {
             let reach = async |_, items: Vec<_>| {
                 concurrently(1, items.into_iter().map(|item| create::reach(mirrors, item))).await
             };

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, rc::Rc, sync::atomic::Ordering};
 
 use millrace_cluster::cores::{
-    Load,
+    PartitionLoad,
     balancer::{Balancer, Layout},
     pins::Reserved,
 };
@@ -67,10 +67,10 @@ pub async fn run(node: &Rc<Node<impl NodePlatform>>) {
 }
 
 /// A partition's work since the last check. One that has come to its core since then stays for now.
-fn since(total: &Load, before: &PartitionMap<Load>) -> Load {
+fn since(total: &PartitionLoad, before: &PartitionMap<PartitionLoad>) -> PartitionLoad {
     // The count restarts when a partition changes cores.
     let before = (before.get(&total.key)).filter(|before| before.core == total.core && before.work <= total.work);
-    Load {
+    PartitionLoad {
         work: total.work - before.map_or(0, |before| before.work),
         movable: total.movable && before.is_some(),
         ..*total
@@ -93,7 +93,7 @@ pub(super) fn layout<P: NodePlatform>(node: &Node<P>) -> impl FnOnce() -> Layout
 }
 
 /// The work of each partition since it came to its core.
-async fn totals(node: &Rc<Node<impl NodePlatform>>) -> Vec<Load> {
+async fn totals(node: &Rc<Node<impl NodePlatform>>) -> Vec<PartitionLoad> {
     let (mut all, kept) = (Vec::new(), node.coordinator().core_transfers.kept_in_memory());
     for core in 0..node.router.shards() {
         let here = node.router.call(node, core, move |n| async move {
@@ -101,7 +101,7 @@ async fn totals(node: &Rc<Node<impl NodePlatform>>) -> Vec<Load> {
             // A transfer interrupts the coordinator. If librdkafka aborts meanwhile, its next transaction can fail.
             let transactions = view.image.topic(TRANSACTIONS_TOPIC).map(|topic| topic.id);
             let load = |p: &Rc<Partition>| {
-                view.placement.contains_key(&p.key).then(|| Load {
+                view.placement.contains_key(&p.key).then(|| PartitionLoad {
                     key: p.key,
                     core,
                     work: p.traffic().work(),
@@ -118,7 +118,7 @@ async fn totals(node: &Rc<Node<impl NodePlatform>>) -> Vec<Load> {
             }
             loads
         });
-        all.extend(here.await.into_iter().flatten().map(|load| Load {
+        all.extend(here.await.into_iter().flatten().map(|load| PartitionLoad {
             movable: load.movable && kept.get(&load.key) != Some(&core),
             ..load
         }));

@@ -1,10 +1,10 @@
-//! Measures this node's [`Load`], by which new partitions are placed.
+//! Measures this node's [`NodeLoad`], by which new partitions are placed.
 
 use std::rc::Rc;
 
 use millrace_cluster::{
     controller::load,
-    metadata::{Image, load::Load},
+    metadata::{Image, load::NodeLoad},
     planner::Usage,
 };
 use millrace_engine::host::Host;
@@ -31,7 +31,7 @@ impl LoadMeter {
             return;
         };
         self.measure_rate(node, image).await;
-        let load = Load::new((free / (total / 100).max(1)).min(100), self.rate);
+        let load = NodeLoad::new((free / (total / 100).max(1)).min(100), self.rate);
         let records = |image: &Image| load::publish(image, shared.node_id, load);
         if !records(image).is_empty()
             && let Err(error) = node.coordinator().controller.change_in_parts(node, records).await

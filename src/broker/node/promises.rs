@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 use futures_lite::future;
 use millrace_cluster::{
     metadata::NodeId,
-    promises::{self, Received, Request},
+    promises::{self, PromiseRequest, Received},
 };
 use millrace_engine::{host::Host, sync::concurrently};
 
@@ -22,13 +22,15 @@ const RENEWALS: u32 = 4;
 pub(super) fn serve<P: NodePlatform>(node: &Rc<Node<P>>) {
     let weak = Rc::downgrade(node);
     node.replication.calls.serve_node(Channel::Promise, move |request| {
-        let length = weak.upgrade().and_then(|node| give(&node, Request::decode(&request)?));
+        let length = weak
+            .upgrade()
+            .and_then(|node| give(&node, PromiseRequest::decode(&request)?));
         future::ready(promises::encode_length(length.unwrap_or_default()))
     });
 }
 
 /// The length of the promise, unless it is refused.
-fn give<P: NodePlatform>(node: &Node<P>, request: Request) -> Option<Duration> {
+fn give<P: NodePlatform>(node: &Node<P>, request: PromiseRequest) -> Option<Duration> {
     let context = &node.context;
     let controller = &node.coordinator().controller;
     // The quorum works and is about to replace that leader, which a promise would delay.
@@ -58,7 +60,7 @@ pub(super) async fn collect<P: NodePlatform>(node: &Rc<Node<P>>) {
             continue;
         }
         let followers = followers(&view);
-        let request = Request {
+        let request = PromiseRequest {
             leader: view.me,
             version: view.image.version,
         };
@@ -88,7 +90,12 @@ fn followers(view: &View) -> BTreeSet<NodeId> {
 }
 
 /// The length of a follower's promise, which is zero without a response.
-async fn ask<P: NodePlatform>(node: &Node<P>, follower: NodeId, request: Request, patience: Duration) -> Duration {
+async fn ask<P: NodePlatform>(
+    node: &Node<P>,
+    follower: NodeId,
+    request: PromiseRequest,
+    patience: Duration,
+) -> Duration {
     let promised = async {
         let response = call_node(&node.replication, Channel::Promise, follower, request.encode()).await;
         promises::decode_length(&response.unwrap_or_default())

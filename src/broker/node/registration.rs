@@ -109,7 +109,7 @@ pub(super) async fn answering<P: NodePlatform>(node: &Rc<Node<P>>) -> BTreeSet<N
 }
 
 /// What a change has done of a registration.
-enum Progress {
+enum RegistrationProgress {
     /// These records of the [`migration`] came first.
     Migrated(Vec<MetadataRecord>),
     /// The node is not trusted with topics of which it may lack records.
@@ -210,18 +210,18 @@ pub async fn register<P: NodePlatform>(
             Err(error) => Err(error),
         };
         match done {
-            Ok(Ok(Progress::Registered { .. })) => {
+            Ok(Ok(RegistrationProgress::Registered { .. })) => {
                 if cause != Cause::Fenced {
                     (node.context.engine.forget_lost_memory().await).map_err(MetadataError::from)?;
                 }
                 return Ok(());
             }
-            Ok(Ok(Progress::Migrated(records))) => {
+            Ok(Ok(RegistrationProgress::Migrated(records))) => {
                 migration::log(&records);
                 continue;
             }
-            Ok(Ok(Progress::Doubted)) => continue,
-            Ok(Ok(Progress::Waits)) => {
+            Ok(Ok(RegistrationProgress::Doubted)) => continue,
+            Ok(Ok(RegistrationProgress::Waits)) => {
                 if !std::mem::replace(&mut has_logged_wait, true) {
                     let what = match loss.as_ref().and_then(|loss| loss.power) {
                         Some(_) => "power",
@@ -268,7 +268,7 @@ async fn register_once<P: NodePlatform>(
     earlier: Option<&[[u8; 16]]>,
     answering: Option<&(&Loss, BTreeSet<NodeId>)>,
     is_patient: bool,
-) -> Result<Result<Progress, ControllerError>, MetadataError> {
+) -> Result<Result<RegistrationProgress, ControllerError>, MetadataError> {
     let quorum = Rc::clone(&node.coordinator().controller.quorum);
     let shared = &node.context.shared;
     let at = Joining {
@@ -288,7 +288,7 @@ async fn register_once<P: NodePlatform>(
             if let Err(refused) = brokers::register(&image.apply(&[migration::RAISE]), registration) {
                 return (Vec::new(), Err(refused));
             }
-            return (records.clone(), Ok(Progress::Migrated(records)));
+            return (records.clone(), Ok(RegistrationProgress::Migrated(records)));
         }
         let decided = is_known.and_then(|()| brokers::register(image, registration));
         let decided = decided.and_then(|mut records| {
@@ -299,10 +299,10 @@ async fn register_once<P: NodePlatform>(
                 if !doubted.is_empty() {
                     // Before others may choose this node. The next change has the rest.
                     _ = size::take_part(&mut doubted);
-                    return Ok((doubted, Progress::Doubted));
+                    return Ok((doubted, RegistrationProgress::Doubted));
                 }
                 if is_patient && failed_replicas::has_better_replica(image, shared.node_id, may_lack) {
-                    return Ok((Vec::new(), Progress::Waits));
+                    return Ok((Vec::new(), RegistrationProgress::Waits));
                 }
             }
             let is_part = size::take_part(&mut records);
@@ -313,7 +313,7 @@ async fn register_once<P: NodePlatform>(
                 listeners: shared.client_listeners.clone(),
             });
             records.extend(safe_defaults::after_growth(image));
-            Ok((records, Progress::Registered { is_part }))
+            Ok((records, RegistrationProgress::Registered { is_part }))
         });
         match decided {
             Ok((records, progress)) => (records, Ok(progress)),
@@ -321,7 +321,7 @@ async fn register_once<P: NodePlatform>(
         }
     };
     let (progress, _) = quorum.change(&node.context.host, register).await?;
-    if let Ok(Progress::Registered { is_part: true }) = progress {
+    if let Ok(RegistrationProgress::Registered { is_part: true }) = progress {
         // What follows from the registration may need several changes.
         let rest = |image: &Image| brokers::review_open_partitions(image, image.partitions());
         quorum.change_in_parts(&node.context.host, rest).await?;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use millrace_cluster::{
     controller::fixed_placement,
     metadata::{Image, NodeId, record},
-    planner::{Log, Usage},
+    planner::{LogUsage, Usage},
     replica::message::Key,
 };
 use millrace_engine::{PartitionKey, host::Host, sync::concurrently};
@@ -46,7 +46,7 @@ pub(crate) enum UsageError {
 #[derive(Default, Serialize, Deserialize)]
 struct Report {
     free_bytes: u64,
-    logs: Vec<Log>,
+    logs: Vec<LogUsage>,
 }
 
 pub(crate) async fn collect(node: &Rc<Node<impl NodePlatform>>, image: &Image) -> Result<Usage, UsageError> {
@@ -159,10 +159,10 @@ async fn report<P: NodePlatform>(node: &Rc<Node<P>>, request: &[u8]) -> Option<R
     })
 }
 
-fn log(context: &Context<impl Host>, key: &PartitionKey) -> Option<Log> {
+fn log(context: &Context<impl Host>, key: &PartitionKey) -> Option<LogUsage> {
     let partition = context.engine.partition(key)?;
     let traffic = partition.traffic();
-    let log = Log {
+    let log = LogUsage {
         bytes: partition.size_bytes(),
         is_damaged: partition.is_damaged(),
         traffic: traffic.produced_bytes + traffic.read_bytes,
@@ -172,7 +172,7 @@ fn log(context: &Context<impl Host>, key: &PartitionKey) -> Option<Log> {
             .partition(&key.topic, key.partition)?
             .leader_epoch
             .0,
-        ..Log::default()
+        ..LogUsage::default()
     };
     Some(log)
 }

@@ -37,7 +37,7 @@ use crate::{
     },
     error::BrokerError,
     replication::{
-        calls::{self, Refusal, Request, Shards},
+        calls::{self, CallRefusal, IncomingCall, Shards},
         services::Controller,
     },
     share::store::{self, TopicCreator},
@@ -127,12 +127,12 @@ impl<P: NodePlatform> Controller for Handle<P> {
 }
 
 impl<P: NodePlatform> Shards for Handle<P> {
-    fn deliver(&self, shard: ShardId, request: Request) -> BoxedLocal<Result<Bytes, Refusal>> {
+    fn deliver(&self, shard: ShardId, request: IncomingCall) -> BoxedLocal<Result<Bytes, CallRefusal>> {
         let node = self.node();
         let handle = |n: Rc<Node<P>>| async move { calls::handle(&n.replication, request).await };
         Box::pin(async move {
             let handled = node.router.call_elsewhere(shard.index(), handle).await;
-            handled.unwrap_or(Err(Refusal::NotServed))
+            handled.unwrap_or(Err(CallRefusal::NotServed))
         })
     }
 }

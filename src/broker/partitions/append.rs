@@ -110,7 +110,7 @@ impl Appended {
 }
 
 /// The client whose batches are appended.
-pub trait Client {
+pub trait AppendingClient {
     /// The client's user, against whose share its idempotent producers count.
     fn user(&self) -> Option<&str>;
     /// Notes that one of its appends is held back, until the result is dropped.
@@ -128,7 +128,7 @@ pub trait Client {
 /// The broker itself, or a client of which nothing is known.
 pub struct Nobody;
 
-impl Client for Nobody {
+impl AppendingClient for Nobody {
     fn user(&self) -> Option<&str> {
         None
     }
@@ -260,9 +260,9 @@ impl AppendRequest<'static> {
     }
 }
 
-impl<'a, C: Client, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C, F> {
+impl<'a, C: AppendingClient, F: FnOnce() -> Result<(), BrokerError>> AppendRequest<'a, C, F> {
     /// Names the client that sent the batches. By default it is unknown.
-    pub(crate) fn client<D: Client>(self, client: &D) -> AppendRequest<'_, D, F> {
+    pub(crate) fn client<D: AppendingClient>(self, client: &D) -> AppendRequest<'_, D, F> {
         AppendRequest {
             target: self.target,
             content: self.content,

@@ -11,7 +11,7 @@ pub use self::{
     append::{Acked, Append, AppendRequest, Appended, Wait},
     lookup::{Looked, Lookup, lookup},
     read::{Given, Isolation, More, Read},
-    wait::{Together, Waiting, wait_for_bytes},
+    wait::{FetchWait, Together, wait_for_bytes},
 };
 pub(crate) use self::{
     lookup::{Tier, lookup_tier},

@@ -16,7 +16,7 @@ use super::sharing::{Shares, Sharing};
 use crate::{
     error::BrokerError,
     replication::{Replication, services::Platform, slot::Slot},
-    tiering::reads::reader::{Pass, Reader},
+    tiering::reads::reader::{Pass, StoreReader},
 };
 
 /// Smallest part of a response for which records are read from disk, unless the client asked for
@@ -168,7 +168,7 @@ impl Given<Served> {
 /// Downloads count against the share of the object store that `reader` has.
 pub(crate) async fn read<P: Platform>(
     replication: &Rc<Replication<P>>,
-    reader: &Reader,
+    reader: &StoreReader,
     reads: &[Read],
     isolation: Isolation,
     sharing: Sharing,
@@ -363,7 +363,7 @@ pub(crate) fn is_missing<P: Platform>(replication: &Replication<P>, slot: &Slot,
 /// Downloads count against the share of the object store that `reader` has.
 pub(crate) async fn read_waiting<P: Platform>(
     replication: &Rc<Replication<P>>,
-    reader: &Reader,
+    reader: &StoreReader,
     read: &Read,
     isolation: Isolation,
     patience: Duration,

@@ -17,7 +17,7 @@ use millrace_engine::{PartitionKey, host::Host, watch::Mark};
 use super::read::{Isolation, Read, is_missing};
 use crate::{
     replication::{Replication, services::Platform, slot::Slot},
-    tiering::reads::reader::Reader,
+    tiering::reads::reader::StoreReader,
 };
 
 /// State that the waits of one fetch share between shards.
@@ -25,7 +25,7 @@ use crate::{
 pub struct Together {
     min_bytes: u64,
     isolation: Isolation,
-    reader: Reader,
+    reader: StoreReader,
     shards: usize,
     /// Bytes that the shards have, together.
     found: AtomicU64,
@@ -39,7 +39,7 @@ impl Together {
         Self {
             min_bytes,
             isolation: Isolation::Uncommitted,
-            reader: Reader::Broker,
+            reader: StoreReader::Broker,
             shards,
             found: AtomicU64::new(0),
             over: AtomicBool::new(false),
@@ -53,19 +53,19 @@ impl Together {
         Self { isolation, ..self }
     }
 
-    pub(crate) fn of(self, reader: Reader) -> Self {
+    pub(crate) fn of(self, reader: StoreReader) -> Self {
         Self { reader, ..self }
     }
 }
 
 /// The wait of a fetch on one shard.
 #[derive(Debug)]
-pub struct Waiting {
+pub struct FetchWait {
     together: Arc<Together>,
     waker: AtomicWaker,
 }
 
-impl Waiting {
+impl FetchWait {
     /// Part of a shared wait.
     #[must_use]
     pub fn new(together: Arc<Together>) -> Self {
@@ -108,7 +108,7 @@ pub async fn wait_for_bytes<P: Platform>(
     replication: &Rc<Replication<P>>,
     reads: &[Read],
     time: Duration,
-    waiting: Arc<Waiting>,
+    waiting: Arc<FetchWait>,
 ) {
     let mut slots = Vec::with_capacity(reads.len());
     for read in reads {
@@ -183,7 +183,7 @@ pub(crate) fn leave_mark<P: Platform>(replication: &Replication<P>, key: &Partit
 /// object store that `reader` has.
 pub(crate) async fn wait_for_news<P: Platform>(
     replication: &Replication<P>,
-    reader: &Reader,
+    reader: &StoreReader,
     reads: &[Read],
     isolation: Isolation,
 ) -> Vec<usize> {

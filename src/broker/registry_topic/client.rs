@@ -19,7 +19,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 pub use super::messages::BATCH_BYTES_MAX;
-use super::messages::{End, Request, Response};
+use super::messages::{End, LogRequest, Response};
 use crate::{
     node::{
         Node,
@@ -62,7 +62,7 @@ impl Position {
 
 /// The result of a read.
 #[derive(Debug)]
-pub enum Found {
+pub enum ReadRecords {
     Batches {
         /// The first batch may begin before the position that was asked for.
         bytes: Bytes,
@@ -162,19 +162,23 @@ async fn latest_view<P: NodePlatform>(node: &Rc<Node<P>>) -> Result<Arc<View>, T
     }
 }
 
-async fn call<P: NodePlatform>(node: &Rc<Node<P>>, key: PartitionKey, request: &Request) -> Result<Response, String> {
+async fn call<P: NodePlatform>(
+    node: &Rc<Node<P>>,
+    key: PartitionKey,
+    request: &LogRequest,
+) -> Result<Response, String> {
     let response = calls::call(&node.replication, Channel::Registry, key, encode(request).into()).await;
     decode(&response.map_err(|error| error.to_string())?).map_err(|error| error.to_string())
 }
 
 /// Reads committed batches at the topic's leader. A missing topic has none.
-pub async fn read<P: NodePlatform>(node: &Rc<Node<P>>, from: Position) -> Result<Found, TopicError> {
+pub async fn read<P: NodePlatform>(node: &Rc<Node<P>>, from: Position) -> Result<ReadRecords, TopicError> {
     let key = locate(node, partition_in).await?;
     if !from.is_in(key) {
-        return Ok(Found::Replaced);
+        return Ok(ReadRecords::Replaced);
     }
     let Some(key) = key else {
-        return Ok(Found::Batches {
+        return Ok(ReadRecords::Batches {
             bytes: Bytes::new(),
             next: Position::default(),
             is_last: true,
@@ -184,13 +188,13 @@ pub async fn read<P: NodePlatform>(node: &Rc<Node<P>>, from: Position) -> Result
     let mut bytes = Vec::new();
     let mut expected = None;
     loop {
-        let request = Request::Read {
+        let request = LogRequest::Read {
             after: from.end,
             skipped_bytes: bytes.len() as u32,
         };
         let piece = match call(node, key, &request).await.map_err(passing)? {
             Response::Read(piece) => piece,
-            Response::Diverged => return Ok(Found::Replaced),
+            Response::Diverged => return Ok(ReadRecords::Replaced),
             other => return Err(error_of(other)),
         };
         let total_bytes = piece.total_bytes as usize;
@@ -204,7 +208,7 @@ pub async fn read<P: NodePlatform>(node: &Rc<Node<P>>, from: Position) -> Result
             return Err(passing("a large batch was compacted while it was read"));
         }
         if bytes.len() >= total_bytes {
-            return Ok(Found::Batches {
+            return Ok(ReadRecords::Batches {
                 bytes: bytes.into(),
                 next: Position {
                     topic: key.topic,
@@ -235,7 +239,7 @@ pub async fn append<P: NodePlatform>(
     if after.id_min != registry_topic::id_min(&node.context.view().image) {
         return Err(passing("the lowest id of new schemas has changed"));
     }
-    let request = Request::Append {
+    let request = LogRequest::Append {
         after: after.end,
         batch: batch.into(),
     };

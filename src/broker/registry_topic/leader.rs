@@ -15,12 +15,12 @@ use millrace_cluster::{
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, kafka_batch};
 use millrace_records::fetched;
 
-use super::messages::{BATCH_BYTES_MAX, End, Piece, Request, Response};
+use super::messages::{BATCH_BYTES_MAX, End, LogRequest, Piece, Response};
 use crate::{
     error::BrokerError,
     partitions::{self, Append, AppendRequest, Isolation, Read, append::Origin},
     replication::{Replication, calls::Channel, services::Platform, slot::Slot},
-    tiering::reads::reader::Reader,
+    tiering::reads::reader::StoreReader,
 };
 
 /// Longest wait for the followers, or for a download. It is below the timeout of a call.
@@ -77,11 +77,11 @@ async fn respond<P: Platform>(
     leader.slot.check_not_deposed(replication)?;
     leader.slot.check_end_known()?;
     match request {
-        Request::Read { after, skipped_bytes } => leader.read(after, skipped_bytes as usize).await,
-        Request::Append { .. } if !registry_topic::is_managed(&view.image, &topic.name) => {
+        LogRequest::Read { after, skipped_bytes } => leader.read(after, skipped_bytes as usize).await,
+        LogRequest::Append { .. } if !registry_topic::is_managed(&view.image, &topic.name) => {
             Ok(not_now("the topic does not belong to the registry"))
         }
-        Request::Append { after, batch } => {
+        LogRequest::Append { after, batch } => {
             let min_insync = leadership::min_insync(&view.image, topic, partition);
             let in_sync = partition.isr.len();
             if in_sync < min_insync {
@@ -125,7 +125,7 @@ impl<P: Platform> Leader<'_, P> {
         // As Confluent's registry reads it. No registry writes in transactions.
         let given = partitions::read_waiting(
             self.replication,
-            &Reader::Broker,
+            &StoreReader::Broker,
             &read,
             Isolation::Uncommitted,
             PATIENCE,

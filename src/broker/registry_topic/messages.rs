@@ -26,7 +26,7 @@ impl Default for End {
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub(super) enum Request {
+pub(super) enum LogRequest {
     /// Committed batches, without the first `skipped_bytes`, which earlier pieces have brought.
     Read { after: End, skipped_bytes: u32 },
     /// Appends the batch only if the log ends at `after`.
@@ -79,11 +79,11 @@ mod tests {
             epoch: LeaderEpoch(3),
         };
         let requests = [
-            Request::Read {
+            LogRequest::Read {
                 after,
                 skipped_bytes: 5,
             },
-            Request::Append {
+            LogRequest::Append {
                 after,
                 batch: vec![1, 2],
             },

@@ -17,7 +17,7 @@ use std::{
 use bytes::Bytes;
 use futures_lite::future::{self, BoxedLocal};
 use millrace_cluster::metadata::NodeId;
-pub use millrace_cluster::replica::call::{CallKind, PAYLOAD_MAX, Refusal};
+pub use millrace_cluster::replica::call::{CallKind, CallRefusal, PAYLOAD_MAX};
 use millrace_engine::{
     LeaderEpoch, PartitionKey, ShardId,
     host::Host,
@@ -81,7 +81,7 @@ pub enum CallError {
 
 /// A call, as it reaches a shard.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct IncomingCall {
     pub(super) channel: Channel,
     pub(super) partition: PartitionKey,
     /// The leader epoch that the caller knows.
@@ -92,7 +92,7 @@ pub struct Request {
 /// The other shards of this node.
 pub trait Shards {
     /// Runs [`handle`] for a call on another shard, to completion.
-    fn deliver(&self, shard: ShardId, request: Request) -> BoxedLocal<Result<Bytes, Refusal>>;
+    fn deliver(&self, shard: ShardId, request: IncomingCall) -> BoxedLocal<Result<Bytes, CallRefusal>>;
 }
 
 pub(super) struct Handler {
@@ -194,7 +194,7 @@ pub async fn call<P: Platform>(
     };
     let (leader, epoch) = leadership().ok_or(CallError::UnknownPartition)?;
     let node = leader.ok_or(CallError::NotLeader)?;
-    let request = Request {
+    let request = IncomingCall {
         channel: kind.into(),
         partition,
         epoch,
@@ -215,7 +215,7 @@ pub async fn call<P: Platform>(
 pub(super) async fn reach<P: Platform>(
     replication: &Rc<Replication<P>>,
     node: NodeId,
-    request: Request,
+    request: IncomingCall,
 ) -> Result<Bytes, CallError> {
     let (calls, context) = (&replication.calls, &replication.context);
     let is_here = node == context.shared.node_id;
@@ -241,11 +241,11 @@ pub(super) async fn reach<P: Platform>(
         };
         shard = match reply {
             Ok(response) => return Ok(response),
-            Err(Refusal::Elsewhere { shard }) => shard,
-            Err(Refusal::NotLeader) => break,
-            Err(Refusal::NotServed) => return Err(CallError::NotServed),
-            Err(Refusal::Busy) => return Err(CallError::Busy),
-            Err(Refusal::TooLarge { bytes }) => return Err(CallError::TooLarge { bytes: bytes as usize }),
+            Err(CallRefusal::Elsewhere { shard }) => shard,
+            Err(CallRefusal::NotLeader) => break,
+            Err(CallRefusal::NotServed) => return Err(CallError::NotServed),
+            Err(CallRefusal::Busy) => return Err(CallError::Busy),
+            Err(CallRefusal::TooLarge { bytes }) => return Err(CallError::TooLarge { bytes: bytes as usize }),
         };
         if !is_here {
             note_redirect(replication, request.partition, (node, shard));

@@ -27,7 +27,7 @@ const LOOKED_AT_ONCE: usize = 512;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// A partition that this shard leads, and whose retention waits for the positions.
-struct Waiting {
+struct AwaitingPositions {
     slot: Rc<Slot>,
     epoch: LeaderEpoch,
     is_tiered: bool,
@@ -76,7 +76,7 @@ async fn run<P: Platform>(replication: Rc<Replication<P>>) {
     }
 }
 
-async fn find_waiting<P: Platform>(replication: &Replication<P>) -> Vec<Waiting> {
+async fn find_waiting<P: Platform>(replication: &Replication<P>) -> Vec<AwaitingPositions> {
     let context = &replication.context;
     let mut found = Vec::new();
     for slots in replication.all().chunks(LOOKED_AT_ONCE) {
@@ -92,7 +92,7 @@ async fn find_waiting<P: Platform>(replication: &Replication<P>) -> Vec<Waiting>
             let is_tiered = (view.image.catalogs().get(&slot.key)).is_some_and(|catalog| catalog.role == Role::Tier);
             if slot.check_leads(epoch).is_ok() && (is_tiered || next_start(context, slot, Offset::MAX).is_some()) {
                 let slot = Rc::clone(slot);
-                found.push(Waiting { slot, epoch, is_tiered });
+                found.push(AwaitingPositions { slot, epoch, is_tiered });
             }
         }
         context.host.yield_now().await;
@@ -111,7 +111,7 @@ fn next_start(context: &Context<impl Host>, slot: &Slot, expires_below: Offset) 
 }
 
 /// Deletes the expired segments below `finished`. Returns whether expired ones stay for a share group.
-async fn expire<P: Platform>(replication: &Replication<P>, waiting: &Waiting, finished: Offset) -> bool {
+async fn expire<P: Platform>(replication: &Replication<P>, waiting: &AwaitingPositions, finished: Offset) -> bool {
     let context = &replication.context;
     let slot = &waiting.slot;
     while slot.check_leads(waiting.epoch).is_ok() {

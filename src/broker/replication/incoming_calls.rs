@@ -4,7 +4,7 @@ use std::{cell::RefCell, rc::Rc};
 
 use bytes::Bytes;
 use futures_lite::future;
-use millrace_cluster::replica::call::{Call, PAYLOAD_MAX, Refusal, Reply};
+use millrace_cluster::replica::call::{Call, CallRefusal, PAYLOAD_MAX, Reply};
 use millrace_engine::{
     host::Host,
     sync::{Permit, WaitList},
@@ -13,7 +13,7 @@ use millrace_net::quic::LinkError;
 
 use super::{
     Replication, after,
-    calls::{Channel, Handler, Request, TIMEOUT, charge},
+    calls::{Channel, Handler, IncomingCall, TIMEOUT, charge},
     services::{Platform, ReceiveFrames, SendFrames},
 };
 
@@ -22,16 +22,16 @@ const UNSENT_MAX: usize = 16_384;
 
 /// A call that has its handler and its share of memory.
 struct Accepted {
-    request: Request,
+    request: IncomingCall,
     handler: Rc<Handler>,
     permit: Permit,
 }
 
-fn accept<P: Platform>(replication: &Replication<P>, request: Request) -> Result<Accepted, Refusal> {
-    let handler = (replication.calls.handlers.borrow().get(&request.channel).cloned()).ok_or(Refusal::NotServed)?;
+fn accept<P: Platform>(replication: &Replication<P>, request: IncomingCall) -> Result<Accepted, CallRefusal> {
+    let handler = (replication.calls.handlers.borrow().get(&request.channel).cloned()).ok_or(CallRefusal::NotServed)?;
     let bytes = charge(&request.payload);
     if handler.room.free() < bytes {
-        return Err(Refusal::Busy);
+        return Err(CallRefusal::Busy);
     }
     let mut permit = handler.room.nothing();
     permit.resize(bytes);
@@ -44,14 +44,14 @@ fn accept<P: Platform>(replication: &Replication<P>, request: Request) -> Result
 
 impl Accepted {
     /// The response, with the memory that it takes.
-    async fn run<P: Platform>(mut self, replication: &Replication<P>) -> Result<(Bytes, Permit), Refusal> {
+    async fn run<P: Platform>(mut self, replication: &Replication<P>) -> Result<(Bytes, Permit), CallRefusal> {
         if !self.request.channel.is_for_nodes() {
             check_leads(replication, &self.request).await?;
         }
         let response = (self.handler.run)(self.request.partition, self.request.payload).await;
         if response.len() > PAYLOAD_MAX {
             let bytes = response.len() as u64;
-            return Err(Refusal::TooLarge { bytes });
+            return Err(CallRefusal::TooLarge { bytes });
         }
         self.permit.resize(charge(&response));
         Ok((response, self.permit))
@@ -60,7 +60,7 @@ impl Accepted {
 
 /// Fails unless this shard leads the partition. After an election the caller may have the metadata
 /// first; waiting for it here saves the caller a pause.
-async fn check_leads<P: Platform>(replication: &Replication<P>, request: &Request) -> Result<(), Refusal> {
+async fn check_leads<P: Platform>(replication: &Replication<P>, request: &IncomingCall) -> Result<(), CallRefusal> {
     let (context, key) = (&replication.context, request.partition);
     let has_caught_up = || {
         let view = context.view();
@@ -73,8 +73,8 @@ async fn check_leads<P: Platform>(replication: &Replication<P>, request: &Reques
     let leads = (view.image.partition(&key.topic, key.partition))
         .is_some_and(|p| p.leader == Some(view.me) && p.leader_epoch >= request.epoch);
     match view.placement.get(&key).filter(|_| leads) {
-        None => Err(Refusal::NotLeader),
-        Some(shard) if shard.index() != context.shard => Err(Refusal::Elsewhere { shard: *shard }),
+        None => Err(CallRefusal::NotLeader),
+        Some(shard) if shard.index() != context.shard => Err(CallRefusal::Elsewhere { shard: *shard }),
         Some(_) => Ok(()),
     }
 }
@@ -84,7 +84,7 @@ async fn check_leads<P: Platform>(replication: &Replication<P>, request: &Reques
 /// # Errors
 /// This shard does not lead the partition, has no handler or no room for the call, or the response
 /// is too large.
-pub async fn handle<P: Platform>(replication: &Replication<P>, request: Request) -> Result<Bytes, Refusal> {
+pub async fn handle<P: Platform>(replication: &Replication<P>, request: IncomingCall) -> Result<Bytes, CallRefusal> {
     let (response, _) = accept(replication, request)?.run(replication).await?;
     Ok(response)
 }
@@ -92,14 +92,14 @@ pub async fn handle<P: Platform>(replication: &Replication<P>, request: Request)
 /// As [`handle`], in a task of its own: the future may be dropped.
 pub(super) async fn handle_apart<P: Platform>(
     replication: &Rc<Replication<P>>,
-    request: Request,
-) -> Result<Bytes, Refusal> {
+    request: IncomingCall,
+) -> Result<Bytes, CallRefusal> {
     let (shard, (tx, rx)) = (Rc::clone(replication), flume::bounded(1));
     replication.context.host.spawn(async move {
         // It fails if the caller has given up.
         let _ = tx.send(handle(&shard, request).await);
     });
-    rx.into_recv_async().await.unwrap_or(Err(Refusal::NotServed))
+    rx.into_recv_async().await.unwrap_or(Err(CallRefusal::NotServed))
 }
 
 /// Replies on their way to one shard of another node.
@@ -115,7 +115,7 @@ struct Outbox {
 }
 
 impl Outbox {
-    fn push(&self, id: u64, result: Result<(Bytes, Permit), Refusal>) {
+    fn push(&self, id: u64, result: Result<(Bytes, Permit), CallRefusal>) {
         let (refusal, response) = match result {
             Ok((response, permit)) => {
                 self.permits.borrow_mut().push(permit);
@@ -163,9 +163,9 @@ pub async fn serve_stream<P: Platform>(
 
 fn begin<P: Platform>(replication: &Rc<Replication<P>>, outbox: &Rc<Outbox>, call: Call, payload: Bytes) {
     let Some((channel, partition)) = Channel::read(call.kind, call.key.into()) else {
-        return outbox.push(call.id, Err(Refusal::NotServed));
+        return outbox.push(call.id, Err(CallRefusal::NotServed));
     };
-    let request = Request {
+    let request = IncomingCall {
         channel,
         partition,
         epoch: call.epoch,

@@ -7,7 +7,7 @@ use millrace_cluster::{
     controller::brokers::{self, IsrChange},
     lease::Lease,
     metadata::{Image, NodeId},
-    replica::{Leader, follower::Log, message::FollowerStatus},
+    replica::{Leader, follower::FollowerLog, message::FollowerStatus},
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 use millrace_load::WatchLimits;
@@ -83,7 +83,7 @@ pub(super) async fn lead<P: Platform>(replication: &Rc<Replication<P>>, slot: Rc
     slot.update(replication, |replica, log| {
         let log_start = slot.start_for_followers(log.log_start);
         let epochs = &slot.epochs(log.epochs);
-        let log = Log {
+        let log = FollowerLog {
             log_start,
             epochs,
             ..log

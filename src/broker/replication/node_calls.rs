@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::{
     Replication,
-    calls::{self, CallError, Channel, PAYLOAD_MAX, Request, TIMEOUT},
+    calls::{self, CallError, Channel, IncomingCall, PAYLOAD_MAX, TIMEOUT},
     services::Platform,
 };
 
@@ -85,7 +85,7 @@ pub async fn call_node<P: Platform>(
         Some(broker) if !broker.fenced => None,
         _ => Some(Err(NodeCallError::Down)),
     };
-    let request = Request {
+    let request = IncomingCall {
         channel,
         partition: PartitionKey {
             topic: Uuid::nil(),

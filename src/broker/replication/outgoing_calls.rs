@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_lite::future;
 use millrace_cluster::{
     metadata::NodeId,
-    replica::call::{Call, Refusal, Reply},
+    replica::call::{Call, CallRefusal, Reply},
 };
 use millrace_engine::{
     ShardId,
@@ -23,7 +23,7 @@ use millrace_net::quic::LinkError;
 
 use super::{
     Replication,
-    calls::{CallError, Channel, KIND_BYTES, Request, charge},
+    calls::{CallError, Channel, IncomingCall, KIND_BYTES, charge},
     services::{Platform, ReceiveFrames, SendFrames},
 };
 
@@ -58,7 +58,7 @@ struct CallStream {
 /// The slot that receives one call's reply.
 #[derive(Default)]
 struct Awaited {
-    reply: Cell<Option<Result<Bytes, Refusal>>>,
+    reply: Cell<Option<Result<Bytes, CallRefusal>>>,
     wake: WaitList,
 }
 
@@ -77,7 +77,11 @@ impl Drop for Entered<'_> {
 
 impl Streams {
     /// Sends a call, and waits for its reply.
-    pub(super) async fn send(&self, to: Destination, request: Request) -> Result<Result<Bytes, Refusal>, CallError> {
+    pub(super) async fn send(
+        &self,
+        to: Destination,
+        request: IncomingCall,
+    ) -> Result<Result<Bytes, CallRefusal>, CallError> {
         let stream = Rc::clone(self.all.borrow_mut().entry(to).or_insert_with(|| {
             let stream = Rc::new(CallStream::default());
             self.new.borrow_mut().push((to, Rc::clone(&stream)));
@@ -119,7 +123,7 @@ pub(super) async fn open_streams<P: Platform>(replication: Weak<Replication<P>>,
 
 impl CallStream {
     /// The reply, or why the stream has ended.
-    async fn exchange(&self, request: Request) -> Result<Result<Bytes, Refusal>, String> {
+    async fn exchange(&self, request: IncomingCall) -> Result<Result<Bytes, CallRefusal>, String> {
         let room =
             Rc::clone((self.room.borrow_mut().entry(request.channel)).or_insert_with(|| Budget::new(KIND_BYTES)));
         let _permit = room.acquire(charge(&request.payload)).await;

@@ -14,7 +14,7 @@ use std::{
 use bytes::Bytes;
 use futures_lite::future;
 use millrace_cluster::{
-    group::positions::{Answer, LOGS_MAX, Log, Question},
+    group::positions::{Answer, LOGS_MAX, PartitionExtent, Question},
     metadata::{Image, NodeId, SAFE_DEFAULTS_LEVEL, record, rows},
 };
 use millrace_engine::{Offset, PartitionKey, sync::concurrently};
@@ -85,7 +85,7 @@ pub(crate) async fn lowest<P: Platform>(
         return Err(UnknownPositions::Restoring);
     }
     let nodes = coordinators(&view.image, groups);
-    let without_ends = |key: &PartitionKey| Log {
+    let without_ends = |key: &PartitionKey| PartitionExtent {
         key: (*key).into(),
         start: Offset(0),
         end: Offset(0),
@@ -111,7 +111,7 @@ pub(crate) async fn lowest<P: Platform>(
 /// Each lagging group's total in these logs. It lacks the coordinators that have not responded within `patience`.
 pub async fn lags<P: Platform>(
     replication: &Rc<Replication<P>>,
-    logs: &[Log],
+    logs: &[PartitionExtent],
     patience: Duration,
 ) -> BTreeMap<String, i64> {
     let view = replication.context.view();

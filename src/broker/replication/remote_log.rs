@@ -485,14 +485,14 @@ async fn refill<P: Platform>(
 
 #[cfg(test)]
 mod tests {
-    use millrace_cluster::metadata::tier::Part;
+    use millrace_cluster::metadata::tier::TierPart;
     use millrace_engine::log::epoch_cache::EpochStart;
 
     use super::*;
 
     #[test]
     fn a_log_is_refilled_unless_it_has_its_backup_or_later_records() {
-        let (mut catalog, mut object) = (Catalog::default().emptied(Role::Backup), Part::default());
+        let (mut catalog, mut object) = (Catalog::default().emptied(Role::Backup), TierPart::default());
         (object.base, object.end) = (Offset(10), Offset(100));
         let epochs = [(2, 10), (5, 60)].map(|(epoch, start)| EpochStart {
             epoch: LeaderEpoch(epoch),

@@ -21,7 +21,7 @@ use thiserror::Error;
 use super::{Replication, services::Platform, slot::Slot};
 use crate::shard::{
     context::Context,
-    set_aside::{self, Entry, Form},
+    set_aside::{self, Form, SetAsideRecords},
 };
 
 /// Bytes of batches that are read and written at once.
@@ -75,13 +75,13 @@ pub(super) async fn copy<P: Platform>(
     slot: &Slot,
     topic: &str,
     offsets: Range<Offset>,
-) -> Result<Option<Entry>, SetAsideError> {
+) -> Result<Option<SetAsideRecords>, SetAsideError> {
     let context = &replication.context;
     let (host, data_dir) = (&context.host, &context.shared.data_dir);
     // Only one task of each shard polls for the node's turn.
     let _of_shard = replication.set_aside_turn.acquire(1).await;
     let _of_node = Turn::take(context).await;
-    let mut entry = Entry {
+    let mut entry = SetAsideRecords {
         topic: topic.to_owned(),
         key: slot.key,
         epoch: (slot.partition.with_state(|log| log.epochs.latest())).unwrap_or(LeaderEpoch::NONE),
@@ -93,7 +93,8 @@ pub(super) async fn copy<P: Platform>(
     let used = set_aside::bytes(&entries);
     let folder = data_dir.join(set_aside::folder_of(topic));
     // A crash may have come between an earlier copy and its cut.
-    let is_same = |other: &Entry| (other.key, &other.offsets, other.epoch) == (entry.key, &entry.offsets, entry.epoch);
+    let is_same =
+        |other: &SetAsideRecords| (other.key, &other.offsets, other.epoch) == (entry.key, &entry.offsets, entry.epoch);
     if let Some(earlier) = entries.into_iter().find(is_same) {
         (set_aside::sync_path(host, data_dir, &data_dir.join(earlier.path())).await).map_err(failed(&folder))?;
         return Ok(Some(earlier));

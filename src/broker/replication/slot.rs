@@ -18,9 +18,9 @@ use millrace_cluster::{
     lease,
     metadata::{
         NodeId,
-        tier::{Catalog, Part},
+        tier::{Catalog, TierPart},
     },
-    replica::{Leader, Replica, ReplicaError, Timing, follower::Log, sequence_gap_grace},
+    replica::{Leader, Replica, ReplicaError, Timing, follower::FollowerLog, sequence_gap_grace},
 };
 use millrace_engine::{
     AppendError, LeaderEpoch, Offset, PartitionKey, ShardId,
@@ -54,7 +54,7 @@ pub struct Slot {
     /// This leader's check of the reassignment that is in progress.
     pub(super) removal: RefCell<Option<Rc<Removal>>>,
     /// An object that could not be read back, until the leader's scrub takes it on.
-    pub(crate) damaged_object: Cell<Option<Part>>,
+    pub(crate) damaged_object: Cell<Option<TierPart>>,
     /// The offset that share groups had reached under a leader epoch, until the retention of the tier takes it.
     pub(crate) finished_below: Cell<Option<(LeaderEpoch, Offset)>>,
     /// Held by whoever changes the log of a follower or makes it the leader's log.
@@ -137,13 +137,13 @@ impl Slot {
     pub(super) fn update<P: Platform, T>(
         self: &Rc<Self>,
         replication: &Replication<P>,
-        change: impl FnOnce(&mut Replica, Log<'_>) -> T,
+        change: impl FnOnce(&mut Replica, FollowerLog<'_>) -> T,
     ) -> T {
         let low_watermark = |replica: &Replica| replica.leader().map(Leader::low_watermark);
         let mut replica = self.replica.borrow_mut();
         let low_before = low_watermark(&replica);
         let result = self.partition.with_state(|log| {
-            let log = Log {
+            let log = FollowerLog {
                 log_start: log.log_start(),
                 log_end: log.log_end(),
                 durable_end: log.durable_end(),

@@ -33,42 +33,42 @@ pub(super) struct Scope {
 }
 
 /// Times are [`Host::uptime`].
-enum State {
+enum ProofTimes {
     Running { began: Duration },
     Proven { scope: Scope, expires: Duration },
 }
 
 /// The verifications that are in progress or have ended recently.
 #[derive(Default)]
-pub(super) struct Proofs(BTreeMap<PartitionKey, State>);
+pub(super) struct Proofs(BTreeMap<PartitionKey, ProofTimes>);
 
 impl Proofs {
     /// Whether the log was verified recently. Any damage that was found has a mark, or is repaired.
     pub(super) fn covers(&self, key: PartitionKey, wanted: Scope, now: Duration) -> bool {
         matches!(
             self.0.get(&key),
-            Some(State::Proven { scope, expires })
+            Some(ProofTimes::Proven { scope, expires })
                 if scope.epoch == wanted.epoch && scope.until >= wanted.until && now < *expires
         )
     }
 
     /// Whether a verification may begin. If so, it counts as running until [`end`](Self::end).
     fn begin(&mut self, key: PartitionKey, now: Duration) -> bool {
-        (self.0).retain(|_, state| !matches!(state, State::Proven { expires, .. } if *expires <= now));
-        let is_running = |state: &&State| matches!(state, State::Running { .. });
+        (self.0).retain(|_, state| !matches!(state, ProofTimes::Proven { expires, .. } if *expires <= now));
+        let is_running = |state: &&ProofTimes| matches!(state, ProofTimes::Running { .. });
         let may_begin =
             self.0.get(&key).filter(is_running).is_none() && self.0.values().filter(is_running).count() < RUNNING_MAX;
         if may_begin {
-            self.0.insert(key, State::Running { began: now });
+            self.0.insert(key, ProofTimes::Running { began: now });
         }
         may_begin
     }
 
     /// Ends a verification. `verified` is `None` if it was given up.
     fn end(&mut self, key: PartitionKey, verified: Option<Scope>, now: Duration) {
-        if let (Some(State::Running { began }), Some(scope)) = (self.0.remove(&key), verified) {
+        if let (Some(ProofTimes::Running { began }), Some(scope)) = (self.0.remove(&key), verified) {
             let expires = now + VALID_MIN.max(now - began);
-            self.0.insert(key, State::Proven { scope, expires });
+            self.0.insert(key, ProofTimes::Proven { scope, expires });
         }
     }
 }

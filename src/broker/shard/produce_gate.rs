@@ -13,18 +13,18 @@ use millrace_engine::{PartitionKey, host::Host, sync::WaitList};
 
 /// The gate stays closed for a third of the clients' usual timeout. Earlier requests may be waiting for the followers
 /// of other partitions.
-const RETRIED: Limits = Limits {
+const RETRIED: GateLimits = GateLimits {
     closed: Duration::from_secs(10),
     drain: Duration::from_secs(2),
 };
 /// A refusal drops the records of a request with `acks=0`, so these times outlast the queue of a saturated disk.
-const UNRETRIED: Limits = Limits {
+const UNRETRIED: GateLimits = GateLimits {
     closed: Duration::from_secs(60),
     drain: Duration::from_secs(30),
 };
 const DRAIN_STEP: Duration = Duration::from_millis(1);
 
-struct Limits {
+struct GateLimits {
     /// Longest time for which a gate stays closed. The disk may hang.
     closed: Duration,
     /// Longest wait for the requests that have passed.
@@ -65,14 +65,14 @@ impl ProduceGates {
 }
 
 pub(crate) struct ProduceGate {
-    limits: Limits,
+    limits: GateLimits,
     closed: Cell<Option<Closed>>,
     opened: WaitList,
     passed: RefCell<Passed>,
 }
 
 impl ProduceGate {
-    fn new(limits: Limits) -> Self {
+    fn new(limits: GateLimits) -> Self {
         Self {
             limits,
             closed: Cell::default(),

@@ -23,7 +23,7 @@ use millrace_engine::{
 
 use super::{
     context::Context,
-    set_aside::{self, Entry, Form},
+    set_aside::{self, Form, SetAsideRecords},
     view::View,
 };
 
@@ -126,7 +126,7 @@ impl<H: Host> Context<H> {
         if !(host.list(&from).map_err(failed)?.iter()).any(|name| name.ends_with(".segment")) {
             return Ok(());
         }
-        let entry = Entry {
+        let entry = SetAsideRecords {
             topic: (image.topic_by_id(&key.topic)).map_or_else(|| key.topic.simple().to_string(), |t| t.name.clone()),
             key,
             offsets: log.log_start()..log.log_end(),

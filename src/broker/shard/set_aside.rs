@@ -38,7 +38,7 @@ pub enum Form {
 
 /// Records of one partition that were set aside together.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Entry {
+pub struct SetAsideRecords {
     /// The topic's name, or its id if the metadata lacks the topic.
     pub topic: String,
     pub key: PartitionKey,
@@ -49,7 +49,7 @@ pub struct Entry {
     pub form: Form,
 }
 
-impl Entry {
+impl SetAsideRecords {
     /// Its path below the data folder.
     pub fn path(&self) -> PathBuf {
         let Self { key, bytes, .. } = self;
@@ -94,7 +94,7 @@ pub(crate) fn folder_of(topic: &str) -> PathBuf {
 }
 
 /// All entries of a data folder. Other files in `set-aside`, such as an operator's notes, are left out.
-pub fn list(host: &impl Host, data_dir: &Path) -> io::Result<Vec<Entry>> {
+pub fn list(host: &impl Host, data_dir: &Path) -> io::Result<Vec<SetAsideRecords>> {
     let mut entries = Vec::new();
     for topic in host.list(&data_dir.join(FOLDER))? {
         entries.extend(list_topic(host, data_dir, &topic)?);
@@ -102,15 +102,18 @@ pub fn list(host: &impl Host, data_dir: &Path) -> io::Result<Vec<Entry>> {
     Ok(entries)
 }
 
-fn list_topic(host: &impl Host, data_dir: &Path, topic: &str) -> io::Result<Vec<Entry>> {
+fn list_topic(host: &impl Host, data_dir: &Path, topic: &str) -> io::Result<Vec<SetAsideRecords>> {
     match host.list(&data_dir.join(folder_of(topic))) {
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => Ok(Vec::new()),
-        names => Ok(names?.iter().filter_map(|name| Entry::parse(topic, name)).collect()),
+        names => Ok(names?
+            .iter()
+            .filter_map(|name| SetAsideRecords::parse(topic, name))
+            .collect()),
     }
 }
 
 /// The entry with a path that a client has given. That path only chooses among listed entries, and is never opened.
-pub(crate) fn find(host: &impl Host, data_dir: &Path, path: &str) -> io::Result<Option<Entry>> {
+pub(crate) fn find(host: &impl Host, data_dir: &Path, path: &str) -> io::Result<Option<SetAsideRecords>> {
     let topics = host.list(&data_dir.join(FOLDER))?;
     let Some(topic) = topics
         .iter()
@@ -130,7 +133,7 @@ pub fn is_copy(dir: &Path) -> bool {
 }
 
 /// The files of an entry, and its folders from the innermost on. The paths are below the data folder.
-fn contents(host: &impl Host, data_dir: &Path, entry: &Entry) -> io::Result<(Vec<PathBuf>, Vec<PathBuf>)> {
+fn contents(host: &impl Host, data_dir: &Path, entry: &SetAsideRecords) -> io::Result<(Vec<PathBuf>, Vec<PathBuf>)> {
     let path = entry.path();
     if entry.form != Form::Replica {
         return Ok((vec![path], Vec::new()));
@@ -145,12 +148,12 @@ fn contents(host: &impl Host, data_dir: &Path, entry: &Entry) -> io::Result<(Vec
 }
 
 /// The files of an entry, below the data folder.
-pub(crate) fn files(host: &impl Host, data_dir: &Path, entry: &Entry) -> io::Result<Vec<PathBuf>> {
+pub(crate) fn files(host: &impl Host, data_dir: &Path, entry: &SetAsideRecords) -> io::Result<Vec<PathBuf>> {
     Ok(contents(host, data_dir, entry)?.0)
 }
 
 /// Deletes an entry durably. It stays listed until all of it is gone.
-pub(crate) async fn remove(host: &impl Host, data_dir: &Path, entry: &Entry) -> io::Result<()> {
+pub(crate) async fn remove(host: &impl Host, data_dir: &Path, entry: &SetAsideRecords) -> io::Result<()> {
     let (files, folders) = contents(host, data_dir, entry)?;
     for file in files {
         host.remove_file(&data_dir.join(file)).await?;
@@ -165,12 +168,17 @@ pub(crate) async fn remove(host: &impl Host, data_dir: &Path, entry: &Entry) -> 
 }
 
 /// The bytes of these entries together.
-pub(crate) fn bytes(entries: &[Entry]) -> u64 {
+pub(crate) fn bytes(entries: &[SetAsideRecords]) -> u64 {
     entries.iter().fold(0, |sum, entry| sum.saturating_add(entry.bytes))
 }
 
 /// Writes an entry that is a small file. It has its name only once it is complete and durable.
-pub(crate) async fn write(host: &impl Host, data_dir: &Path, entry: &Entry, content: &[u8]) -> io::Result<()> {
+pub(crate) async fn write(
+    host: &impl Host,
+    data_dir: &Path,
+    entry: &SetAsideRecords,
+    content: &[u8],
+) -> io::Result<()> {
     let (folder, path) = (data_dir.join(folder_of(&entry.topic)), data_dir.join(entry.path()));
     let temporary = folder.join("entry.new");
     host.create_dir(&folder).await?;
@@ -203,7 +211,7 @@ mod tests {
     fn the_names_of_entries_never_change() {
         const STEM: &str = "00000000000000000020.59.3.7.4100.000000000000000000000000000003e8";
         for (form, extension) in [(Form::Batches, "log"), (Form::Replica, "replica"), (Form::Text, "txt")] {
-            let entry = Entry {
+            let entry = SetAsideRecords {
                 topic: "a.b".into(),
                 key: PartitionKey {
                     topic: Uuid::from_u128(1_000),
@@ -216,8 +224,8 @@ mod tests {
             };
             let name = format!("{STEM}.{extension}");
             assert_eq!(entry.path(), Path::new("set-aside/a.b").join(&name));
-            assert_eq!(Entry::parse("a.b", &name), Some(entry));
+            assert_eq!(SetAsideRecords::parse("a.b", &name), Some(entry));
         }
-        assert_eq!(Entry::parse("a.b", &format!("{STEM}.log.gz")), None);
+        assert_eq!(SetAsideRecords::parse("a.b", &format!("{STEM}.log.gz")), None);
     }
 }

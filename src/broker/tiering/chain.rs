@@ -13,7 +13,7 @@
 
 use std::{collections::BTreeMap, ops::Range};
 
-use millrace_cluster::metadata::tier::{ObjectId, Part};
+use millrace_cluster::metadata::tier::{ObjectId, TierPart};
 use millrace_engine::Offset;
 use thiserror::Error;
 
@@ -23,7 +23,7 @@ const PATHS_MAX: usize = 1 << 16;
 /// An object in the store, as its index describes it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Candidate {
-    pub(super) object: Part,
+    pub(super) object: TierPart,
     /// CRC-32C of all its batches.
     pub(super) crc: u32,
     /// It is a repair that has left out deleted batches, so the page may count more bytes for it.
@@ -33,7 +33,7 @@ pub(super) struct Candidate {
 /// An object of the new page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Link {
-    pub(super) object: Part,
+    pub(super) object: TierPart,
     /// Another object has the same offsets. The lost page may have listed that one, and then the sweep may delete this.
     pub(super) has_twin: bool,
 }
@@ -78,7 +78,7 @@ impl Sum {
         }
     }
 
-    fn matches(&self, page: &Part) -> bool {
+    fn matches(&self, page: &TierPart) -> bool {
         (self.end, self.count) == (page.end, page.listed)
             && match self.is_trimmed {
                 true => self.bytes <= page.bytes && self.max_timestamp <= page.max_timestamp,
@@ -88,14 +88,14 @@ impl Sum {
 }
 
 /// Whether an object is old enough to be listed in a page.
-pub(super) fn may_list(page: &Part, id: ObjectId) -> bool {
+pub(super) fn may_list(page: &TierPart, id: ObjectId) -> bool {
     id.era <= page.id.era && id.generation <= page.id.generation
 }
 
 /// The objects of `page`, whose records below `start` are deleted. `uploaded` fills a [gap](NoChain::Gap) with records
 /// from the leader's log.
 pub(super) fn choose(
-    page: &Part,
+    page: &TierPart,
     start: Offset,
     found: &[Candidate],
     uploaded: Option<Candidate>,
@@ -118,7 +118,7 @@ pub(super) fn choose(
             position
         };
     }
-    let sum = Part::page(page.id, page.index_bytes, &objects);
+    let sum = TierPart::page(page.id, page.index_bytes, &objects);
     assert!(
         objects.windows(2).all(|pair| pair[0].end == pair[1].base)
             && (page.base..=page.base.max(start)).contains(&sum.base)
@@ -131,7 +131,7 @@ pub(super) fn choose(
     for Candidate { object, .. } in found {
         *counts.entry((object.base, object.end)).or_default() += 1;
     }
-    let link = |object: Part| Link {
+    let link = |object: TierPart| Link {
         object,
         has_twin: counts.get(&(object.base, object.end)) > Some(&1),
     };
@@ -139,7 +139,7 @@ pub(super) fn choose(
 }
 
 /// The candidates that the three facts leave.
-fn survivors(page: &Part, found: &[Candidate]) -> Vec<Candidate> {
+fn survivors(page: &TierPart, found: &[Candidate]) -> Vec<Candidate> {
     let mut all = Vec::from_iter(found.iter().filter(|c| may_list(page, c.object.id)).copied());
     let mut firsts = BTreeMap::new();
     for ObjectId { era, generation, .. } in all.iter().map(|candidate| candidate.object.id) {
@@ -156,14 +156,14 @@ fn survivors(page: &Part, found: &[Candidate]) -> Vec<Candidate> {
             is_outdated[other_at] |= other.id.generation < object.id.generation;
         }
     }
-    let is_inside = |object: &Part| page.base <= object.base && object.end <= page.end;
+    let is_inside = |object: &TierPart| page.base <= object.base && object.end <= page.end;
     (all.into_iter().zip(is_outdated))
         .filter_map(|(candidate, is_outdated)| (!is_outdated && is_inside(&candidate.object)).then_some(candidate))
         .collect()
 }
 
 /// The chain that has all that the catalog says of the page. `left` is sorted by first offsets.
-fn whole(page: &Part, left: &[Candidate]) -> Result<Vec<Part>, NoChain> {
+fn whole(page: &TierPart, left: &[Candidate]) -> Result<Vec<TierPart>, NoChain> {
     let empty = Sum {
         end: page.base,
         count: 0,
@@ -206,7 +206,7 @@ fn whole(page: &Part, left: &[Candidate]) -> Result<Vec<Part>, NoChain> {
 
 /// The objects from `start` on, if an object with only deleted records is missing. The catalog's sums cannot confirm
 /// them, so they must be the only ones with their offsets, and from the cluster that has written the page.
-fn undeleted(page: &Part, start: Offset, left: &[Candidate]) -> Option<Vec<Part>> {
+fn undeleted(page: &TierPart, start: Offset, left: &[Candidate]) -> Option<Vec<TierPart>> {
     let objects = Vec::from_iter(left.iter().map(|c| c.object).filter(|object| object.end > start));
     let (first, last) = objects.first().zip(objects.last())?;
     let is_sure = (page.base + 1..=start).contains(&first.base)
@@ -219,7 +219,7 @@ fn undeleted(page: &Part, start: Offset, left: &[Candidate]) -> Option<Vec<Part>
 }
 
 /// Why there is no chain.
-fn shortfall(page: &Part, start: Offset, left: &[Candidate]) -> NoChain {
+fn shortfall(page: &TierPart, start: Offset, left: &[Candidate]) -> NoChain {
     let (mut covered, mut gaps) = (page.base, Vec::new());
     for (base, end) in (left.iter().map(|c| (c.object.base, c.object.end))).chain([(page.end, page.end)]) {
         gaps.extend((covered < base).then_some(covered..base));
@@ -238,9 +238,9 @@ mod tests {
 
     /// An object with records of 10 bytes. Those of one `history` are equal, and its CRC tells the history.
     fn object((era, generation): (u32, u64), offsets: Range<i64>, history: u32, rng: &mut Rng) -> Candidate {
-        let mut object = Part {
+        let mut object = TierPart {
             id: ObjectId::new(era, generation, rng.u64(..)),
-            ..Part::default()
+            ..TierPart::default()
         };
         (object.base, object.end) = (Offset(offsets.start), Offset(offsets.end));
         (object.position, object.bytes) = (10 * offsets.start as u64, 10 * (offsets.end - offsets.start) as u64);
@@ -251,14 +251,14 @@ mod tests {
         }
     }
 
-    fn page_of(id: (u32, u64), listed: &[Candidate]) -> Part {
+    fn page_of(id: (u32, u64), listed: &[Candidate]) -> TierPart {
         let objects = Vec::from_iter(listed.iter().map(|candidate| candidate.object));
-        Part::page(ObjectId::new(id.0, id.1, 0), 100, &objects)
+        TierPart::page(ObjectId::new(id.0, id.1, 0), 100, &objects)
     }
 
     /// The objects of a page, the other objects in its folders, and whether one of those has other records in the
     /// same generation as a listed one.
-    fn history(rng: &mut Rng) -> (Part, Vec<Candidate>, Vec<Candidate>, bool) {
+    fn history(rng: &mut Rng) -> (TierPart, Vec<Candidate>, Vec<Candidate>, bool) {
         let (mut listed, mut others, mut has_tie) = (Vec::<Candidate>::new(), Vec::new(), false);
         let (mut era, mut generation, mut end) = (0, 0, 5);
         for _ in 0..rng.usize(1..30) {

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use millrace_cluster::metadata::{
     Image, rows,
-    tier::{Catalog, Part},
+    tier::{Catalog, TierPart},
 };
 use millrace_engine::{Offset, PartitionKey, host::Host, sync::concurrently};
 use serde::{Deserialize, Serialize};
@@ -82,7 +82,7 @@ pub struct Damage {
 
 /// The parts of a partition that have records to restore, and the offsets of those records.
 struct Needed {
-    parts: Vec<Part>,
+    parts: Vec<TierPart>,
     start: Offset,
     end: Offset,
 }
@@ -115,7 +115,7 @@ pub(super) fn is_same(images: (&Image, &Image), key: PartitionKey, damage: &Dama
 
 /// What a call has found in one partition.
 #[derive(Default)]
-struct Found {
+struct PartitionFindings {
     objects: u64,
     bytes: u64,
     damage: Vec<(Offset, Offset, RemoteError)>,
@@ -184,8 +184,8 @@ async fn partition<P: NodePlatform>(
     needed: &Needed,
     reads_all: bool,
     until: Option<Duration>,
-) -> Result<Found, RemoteError> {
-    let (mut found, mut done) = (Found::default(), needed.start);
+) -> Result<PartitionFindings, RemoteError> {
+    let (mut found, mut done) = (PartitionFindings::default(), needed.start);
     let is_late = |done| done > needed.start && until.is_some_and(|until| tiering.context.host.uptime() >= until);
     // A page stands alone, and the objects between pages are looked up together.
     for parts in needed.parts.chunk_by(|a, b| !a.is_page() && !b.is_page()) {
@@ -224,7 +224,7 @@ async fn partition<P: NodePlatform>(
     Ok(found)
 }
 
-impl Found {
+impl PartitionFindings {
     /// Adjacent ranges become one, with the first cause.
     fn note_damage(&mut self, start: Offset, end: Offset, cause: RemoteError) {
         match self.damage.last_mut() {
@@ -237,9 +237,9 @@ impl Found {
 async fn read_each<P: NodePlatform>(
     tiering: &Tiering<P>,
     (image, key): (&Image, PartitionKey),
-    objects: &[Part],
+    objects: &[TierPart],
 ) -> Vec<Result<(), RemoteError>> {
-    let read = async |object: &Part| {
+    let read = async |object: &TierPart| {
         let _memory = tiering.memory.acquire(object.bytes).await;
         tiering.remote.verify_in(image, key, object).await
     };
@@ -250,7 +250,7 @@ async fn read_each<P: NodePlatform>(
 async fn find_each<P: NodePlatform>(
     tiering: &Tiering<P>,
     (image, key): (&Image, PartitionKey),
-    objects: &[Part],
+    objects: &[TierPart],
 ) -> Result<Vec<Result<(), RemoteError>>, RemoteError> {
     let places = objects.iter().map(|object| names::place(image, &key, object.id));
     let (mut wanted, mut results) = (BTreeMap::from_iter(places.zip(0..)), vec![Ok(()); objects.len()]);

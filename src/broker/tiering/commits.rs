@@ -20,7 +20,7 @@ use crate::{
 /// Longest time between two looks of a deletion that waits for an upload.
 const POLL_MAX: Duration = Duration::from_millis(100);
 
-enum Change {
+enum CatalogChange {
     /// The next catalog, which still has the generation of the one that it was made from; and the claim to the store
     /// that has its objects.
     Replace(Catalog, Option<Arc<str>>),
@@ -32,19 +32,19 @@ enum Change {
 struct Proposal {
     key: PartitionKey,
     epoch: LeaderEpoch,
-    change: Change,
+    change: CatalogChange,
 }
 
 type Respond = flume::Sender<Result<(), TierError>>;
 
 /// A shard has one change of the metadata under way at a time, with all catalogs that are ready. Clients'
 /// changes would otherwise wait behind each of them.
-pub(super) struct Queue {
+pub(super) struct CommitQueue {
     turn: Rc<Budget>,
     ready: RefCell<Vec<(Proposal, Respond)>>,
 }
 
-impl Default for Queue {
+impl Default for CommitQueue {
     fn default() -> Self {
         Self {
             turn: Budget::new(1),
@@ -58,17 +58,17 @@ fn decide(image: &Image, Proposal { key, epoch, change }: &Proposal) -> Option<V
     let (topic, _) = (image.find(&key.topic, key.partition)).filter(|(_, p)| p.leader_epoch == *epoch)?;
     let current = image.catalogs().get(key).map(|c| Catalog::clone(c)).unwrap_or_default();
     let next = match change {
-        Change::EndTail => return Some(vec![rows::TAIL.of(*key).remove()]),
-        Change::DeleteBelow(offset) if current.role != Role::Tier || *offset <= current.start => {
+        CatalogChange::EndTail => return Some(vec![rows::TAIL.of(*key).remove()]),
+        CatalogChange::DeleteBelow(offset) if current.role != Role::Tier || *offset <= current.start => {
             return Some(Vec::new());
         }
-        Change::DeleteBelow(offset) => {
+        CatalogChange::DeleteBelow(offset) => {
             let mut next = current;
             next.delete_below(*offset);
             next
         }
-        Change::Replace(_, claim) if image.row(&rows::CLAIM).as_deref() != claim.as_deref() => return None,
-        Change::Replace(next, _) => {
+        CatalogChange::Replace(_, claim) if image.row(&rows::CLAIM).as_deref() != claim.as_deref() => return None,
+        CatalogChange::Replace(next, _) => {
             let is_wanted = (next.role == Role::Tier) == config::is_tiered(image, &topic.name);
             let mut next = (next.generation == current.generation && is_wanted).then(|| next.clone())?;
             next.generation += 1;
@@ -94,15 +94,15 @@ impl<P: NodePlatform> Tiering<P> {
         claim: Option<Arc<str>>,
         next: Catalog,
     ) -> Result<(), TierError> {
-        self.propose(key, epoch, Change::Replace(next, claim)).await
+        self.propose(key, epoch, CatalogChange::Replace(next, claim)).await
     }
 
     /// Removes the tail of a restored partition.
     pub(super) async fn end_tail(&self, key: PartitionKey, epoch: LeaderEpoch) -> Result<(), TierError> {
-        self.propose(key, epoch, Change::EndTail).await
+        self.propose(key, epoch, CatalogChange::EndTail).await
     }
 
-    async fn propose(&self, key: PartitionKey, epoch: LeaderEpoch, change: Change) -> Result<(), TierError> {
+    async fn propose(&self, key: PartitionKey, epoch: LeaderEpoch, change: CatalogChange) -> Result<(), TierError> {
         let (sender, result) = flume::bounded(1);
         (self.commits.ready.borrow_mut()).push((Proposal { key, epoch, change }, sender));
         let _turn = self.commits.turn.acquire(1).await;
@@ -151,7 +151,7 @@ pub(crate) async fn delete_records<P: NodePlatform>(
 ) -> Result<Offset, BrokerError> {
     // First, or the records would be served from the store.
     if slot.catalog().is_some() && to > slot.log_start() {
-        let (key, change) = (slot.key, Change::DeleteBelow(to));
+        let (key, change) = (slot.key, CatalogChange::DeleteBelow(to));
         let proposal = Proposal { key, epoch, change };
         let decide = move |_: &_, image: &Image| decide(image, &proposal).ok_or(BrokerError::NotLeader);
         controller::propose(node, false, decide).await?;

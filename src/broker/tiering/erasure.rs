@@ -4,7 +4,7 @@
 //! for the restore points that name the old objects. The time of the last rewrite is that of the backup's first object,
 //! so no change of the leader postpones the next.
 
-use millrace_cluster::metadata::tier::{Catalog, Part};
+use millrace_cluster::metadata::tier::{Catalog, TierPart};
 
 use super::{error::TierError, upkeep::Led};
 use crate::node::services::NodePlatform;
@@ -14,7 +14,7 @@ use crate::node::services::NodePlatform;
 pub(super) enum Erasure {
     Nothing,
     /// It has records below the log start.
-    FirstObject(Part),
+    FirstObject(TierPart),
     /// The cleaner has rewritten the log, so its batches are no longer those of the objects.
     All,
 }
@@ -30,7 +30,7 @@ impl<P: NodePlatform> Led<P> {
         if !catalog.has_records() || !has_new_pass && !may_be_trimmed {
             return Ok(Erasure::Nothing);
         }
-        let is_first = |object: &Part| (object.base..object.end).contains(&catalog.start);
+        let is_first = |object: &TierPart| (object.base..object.end).contains(&catalog.start);
         let first = match progress.first_object.get().filter(is_first) {
             Some(known) => Some(known),
             None => match tiering.remote.object_at(self.slot.key, catalog, catalog.start).await {
@@ -39,8 +39,8 @@ impl<P: NodePlatform> Led<P> {
             },
         };
         progress.first_object.set(first);
-        let age_ms = |object: &Part| u128::from(tiering.context.wall_ms().abs_diff(object.appended_ms));
-        let is_due = |object: &Part| age_ms(object) >= tiering.settings.erasure_max.as_millis() / 2;
+        let age_ms = |object: &TierPart| u128::from(tiering.context.wall_ms().abs_diff(object.appended_ms));
+        let is_due = |object: &TierPart| age_ms(object) >= tiering.settings.erasure_max.as_millis() / 2;
         let Some(first) = first.filter(is_due) else {
             return Ok(Erasure::Nothing);
         };

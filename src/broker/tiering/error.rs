@@ -115,12 +115,12 @@ pub(crate) enum CutError {
     #[error("node {node} has not responded: {reason}")]
     Unreachable { node: NodeId, reason: String },
     #[error("node {node} {}", match refusal {
-        Refusal::NotUploaded => "has records to upload",
-        Refusal::MarkersMissing => "has a committed transaction that lacks a marker: `millrace txn list` shows it",
-        Refusal::PauseEnded => "has gone on with commits before all nodes had responded",
-        Refusal::Interrupted => "is stopping, or serves another leader of the quorum",
+        PointRefusal::NotUploaded => "has records to upload",
+        PointRefusal::MarkersMissing => "has a committed transaction that lacks a marker: `millrace txn list` shows it",
+        PointRefusal::PauseEnded => "has gone on with commits before all nodes had responded",
+        PointRefusal::Interrupted => "is stopping, or serves another leader of the quorum",
     })]
-    Refused { node: NodeId, refusal: Refusal },
+    Refused { node: NodeId, refusal: PointRefusal },
     #[error("{partition} has no leader that serves, or a new one: if that lasts, see `millrace cluster status`")]
     NoLeader { partition: String },
     #[error("records of {partition} were deleted or compacted before they were uploaded")]
@@ -131,7 +131,7 @@ pub(crate) enum CutError {
 
 /// Why a node cannot do its part in a restore point.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Refusal {
+pub(crate) enum PointRefusal {
     NotUploaded,
     MarkersMissing,
     PauseEnded,

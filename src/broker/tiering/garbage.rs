@@ -12,7 +12,7 @@ use millrace_cluster::metadata::{
     Image,
     points::Loan,
     rows,
-    tier::{Catalog, Part, Role},
+    tier::{Catalog, Role, TierPart},
 };
 use millrace_engine::{Offset, PartitionKey};
 use uuid::Uuid;
@@ -63,31 +63,31 @@ pub(super) struct Needed {
     /// Those below this generation, which are lent.
     pub below_generation: u64,
     /// These pages and objects, and those that the pages list.
-    pub parts: Vec<Part>,
+    pub parts: Vec<TierPart>,
 }
 
 /// What differs between two catalogs of a partition.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) struct Change {
+pub(super) struct CatalogDifference {
     /// The parts that the later catalog lacks, or has without their first objects.
-    pub gone: Vec<Part>,
+    pub gone: Vec<TierPart>,
     /// The pages that it has in their place.
-    pub pages: Vec<Part>,
+    pub pages: Vec<TierPart>,
     /// Objects that neither catalog names may have been written between them.
     pub may_hide: bool,
 }
 
-pub(super) fn change(before: &Catalog, after: &Catalog) -> Change {
-    let lacks = |parts: &[Part], part: &Part| !parts.iter().any(|other| other == part);
+pub(super) fn change(before: &Catalog, after: &Catalog) -> CatalogDifference {
+    let lacks = |parts: &[TierPart], part: &TierPart| !parts.iter().any(|other| other == part);
     let gone = Vec::from_iter(before.parts.iter().filter(|part| lacks(&after.parts, part)).copied());
-    let is_new_page = |part: &&Part| !gone.is_empty() && part.is_page() && lacks(&before.parts, part);
+    let is_new_page = |part: &&TierPart| !gone.is_empty() && part.is_page() && lacks(&before.parts, part);
     let steps = after.generation.saturating_sub(before.generation);
     // A leader raises the generation after a failed upload, so that its objects can go.
     let has_failed =
         steps > 0 && (&before.parts, before.released, before.role) == (&after.parts, after.released, after.role);
     let is_joined = after.role == Role::Tier && after.parts.first().is_some_and(|first| first.base <= before.end)
         || after.parts.first().is_some_and(|first| !lacks(&before.parts, first));
-    Change {
+    CatalogDifference {
         pages: after.parts.iter().filter(is_new_page).copied().collect(),
         may_hide: has_failed || steps > 1 && !is_joined,
         gone,
@@ -139,7 +139,7 @@ impl Horizon {
     }
 
     /// Whether a part may be deleted that the catalog of generation `dropped_in` no longer names.
-    pub(super) fn is_free(&self, key: PartitionKey, part: &Part, dropped_in: u64) -> bool {
+    pub(super) fn is_free(&self, key: PartitionKey, part: &TierPart, dropped_in: u64) -> bool {
         let Some(backup) = (self.backup.catalogs().get(&key)).filter(|c| c.generation >= dropped_in) else {
             return false;
         };

@@ -28,7 +28,7 @@ const LOOKS_MAX: usize = 4;
 const SILENT_INTERVALS: u32 = 2;
 
 /// The row with the announced backups in the store that has the current claim.
-fn announced(image: &Image) -> rows::Kind<(), (), Vec<Stamp>> {
+fn announced(image: &Image) -> rows::RowKind<(), (), Vec<Stamp>> {
     rows::ANNOUNCED.at(image.row(&rows::CLAIM).unwrap_or_default())
 }
 

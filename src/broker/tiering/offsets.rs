@@ -50,12 +50,12 @@ const GROUPS_AT_ONCE: usize = 64;
 
 /// Which coordinator a backup comes from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Kind {
+pub(super) enum CoordinatorKind {
     Groups,
     Shares,
 }
 
-impl Kind {
+impl CoordinatorKind {
     pub(super) const ALL: [Self; 2] = [Self::Groups, Self::Shares];
 
     pub(super) fn topic(self) -> &'static str {
@@ -123,7 +123,7 @@ impl Offsets {
 }
 
 /// A partition of a coordinator's topic, under one leader.
-pub(super) type Term = (Kind, u32, LeaderEpoch);
+pub(super) type Term = (CoordinatorKind, u32, LeaderEpoch);
 
 /// Backs up the groups that this node coordinates, until the broker stops. Each shard calls it once.
 pub(super) fn start<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
@@ -164,10 +164,12 @@ async fn run<P: NodePlatform>(tiering: &Tiering<P>) {
 /// The partitions whose coordinators serve on this shard.
 pub(super) fn terms<P: NodePlatform>(node: &Node<P>) -> Vec<Term> {
     let shares = node.share_coordinator.serving().into_iter();
-    let mut terms: Vec<_> = shares.map(|(index, epoch)| (Kind::Shares, index, epoch)).collect();
+    let mut terms: Vec<_> = shares
+        .map(|(index, epoch)| (CoordinatorKind::Shares, index, epoch))
+        .collect();
     if node.is_coordinator() {
         let groups = node.coordinator().groups.serving().into_iter();
-        terms.extend(groups.map(|groups| (Kind::Groups, groups.key().partition, groups.epoch())));
+        terms.extend(groups.map(|groups| (CoordinatorKind::Groups, groups.key().partition, groups.epoch())));
     }
     terms
 }
@@ -212,7 +214,7 @@ fn last_before(stamps: impl Iterator<Item = Stamp>, election: Option<LeaderEpoch
 /// `None` if the term has ended: its coordinator has then dropped its groups.
 pub(super) async fn gather<P: NodePlatform>(node: &Node<P>, (kind, index, epoch): Term) -> Option<Groups> {
     let context = &node.context;
-    if kind == Kind::Shares {
+    if kind == CoordinatorKind::Shares {
         let mut groups = BTreeMap::<String, Vec<Position>>::new();
         for (key, start) in node.share_coordinator.start_offsets(index, epoch)? {
             (groups.entry(key.group).or_default()).push(Position::new(key.partition, start, ""));

@@ -2,7 +2,7 @@
 
 use millrace_cluster::metadata::{
     Image, rows,
-    tier::{Catalog, ObjectId, Part},
+    tier::{Catalog, ObjectId, TierPart},
 };
 use millrace_engine::{Offset, host::Host, sync::concurrently};
 
@@ -31,14 +31,14 @@ const INDEX_BYTES: [u64; 3] = [4 << 10, 256 << 10, 16 << 20];
 /// What is known of the objects of a page.
 pub(super) enum Contents {
     /// The page can be read, from the store or from the cache.
-    Listed(Vec<Part>),
+    Listed(Vec<TierPart>),
     /// The objects that have some of its offsets, and why it cannot be read.
     Found(Vec<Candidate>, RemoteError),
 }
 
 /// The last page, if it is in the folder of an ancestor that may still run. That cluster adds objects to the page by
 /// replacing it, and then deletes it.
-pub(super) fn inherited(image: &Image, catalog: &Catalog) -> Option<Part> {
+pub(super) fn inherited(image: &Image, catalog: &Catalog) -> Option<TierPart> {
     let last = catalog.parts.iter().rfind(|part| part.is_page())?;
     (last.id.era != names::own_era(image) && last.end > catalog.start && !image.has_row(&rows::OWNS_ANCESTORS))
         .then_some(*last)
@@ -52,7 +52,7 @@ fn crc_of(chunks: &[Chunk]) -> u32 {
 
 impl<P: NodePlatform> Led<P> {
     /// Only reads, so uploads go on meanwhile.
-    pub(super) async fn contents_of(&self, page: &Part) -> Result<Contents, TierError> {
+    pub(super) async fn contents_of(&self, page: &TierPart) -> Result<Contents, TierError> {
         let (remote, key) = (&self.tiering.remote, self.slot.key);
         let cause = match remote.objects_of(key, page).await {
             Err(cause) if cause.is_damage() => cause,
@@ -93,7 +93,7 @@ impl<P: NodePlatform> Led<P> {
     }
 
     /// The sorted random numbers of the objects that the catalog names outside `page`. Their indexes need no download.
-    async fn named_elsewhere(&self, page: &Part) -> Result<Vec<u64>, RemoteError> {
+    async fn named_elsewhere(&self, page: &TierPart) -> Result<Vec<u64>, RemoteError> {
         let (catalog, mut named) = (self.catalog(), vec![page.id.random]);
         for part in catalog.parts.iter().filter(|part| part.id != page.id) {
             named.push(part.id.random);
@@ -108,7 +108,7 @@ impl<P: NodePlatform> Led<P> {
 
     /// Reads the index of an object that has so many bytes. `None` if it has no sound one, no offset of `page`, or
     /// records of another history.
-    async fn candidate(&self, page: &Part, id: ObjectId, bytes: u64) -> Result<Option<Candidate>, RemoteError> {
+    async fn candidate(&self, page: &TierPart, id: ObjectId, bytes: u64) -> Result<Option<Candidate>, RemoteError> {
         let (tiering, key, mut found) = (&self.tiering, self.slot.key, None);
         for most in INDEX_BYTES {
             let _memory = tiering.memory.acquire(most.min(bytes)).await;
@@ -140,7 +140,7 @@ impl<P: NodePlatform> Led<P> {
 
     /// Whether an object ends in another leader epoch than the partition has at that offset. An upload from before an
     /// unclean election can equal the committed object in offsets and size, and would take its place if that is lost.
-    async fn has_other_history(&self, object: &Part, chunks: &[Chunk]) -> Result<bool, RemoteError> {
+    async fn has_other_history(&self, object: &TierPart, chunks: &[Chunk]) -> Result<bool, RemoteError> {
         let Some((epoch, last)) = self.slot.epoch_of(object.end - 1).zip(chunks.last()) else {
             return Ok(false);
         };
@@ -153,7 +153,7 @@ impl<P: NodePlatform> Led<P> {
     }
 
     /// Writes a page with these contents, and commits it in place of `page`. The caller has the partition's turn.
-    pub(super) async fn replace_page(&self, page: &Part, contents: Contents) -> Result<(), TierError> {
+    pub(super) async fn replace_page(&self, page: &TierPart, contents: Contents) -> Result<(), TierError> {
         let mut next = Catalog::clone(&self.catalog());
         let at = (next.parts.iter().position(|part| part == page)).ok_or(TierError::Superseded)?;
         let objects = match contents {
@@ -181,7 +181,7 @@ impl<P: NodePlatform> Led<P> {
     async fn links(
         &self,
         next: &Catalog,
-        page: &Part,
+        page: &TierPart,
         found: &[Candidate],
         cause: RemoteError,
     ) -> Result<Vec<Link>, TierError> {
@@ -212,7 +212,7 @@ impl<P: NodePlatform> Led<P> {
     }
 
     /// Uploads an object's batches under a new name, which no sweep of an earlier catalog deletes.
-    async fn copy(&self, next: &Catalog, object: Part) -> Result<Part, TierError> {
+    async fn copy(&self, next: &Catalog, object: TierPart) -> Result<TierPart, TierError> {
         let (remote, key) = (&self.tiering.remote, self.slot.key);
         let memory = self.tiering.memory.acquire(object.bytes).await;
         let (chunks, mut content, mut copy) = (remote.index(key, &object).await?, Vec::new(), object);

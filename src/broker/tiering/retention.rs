@@ -5,7 +5,7 @@ use std::cell::Cell;
 
 use millrace_cluster::metadata::{
     rows,
-    tier::{Catalog, Part},
+    tier::{Catalog, TierPart},
 };
 use millrace_engine::{
     Offset,
@@ -28,7 +28,7 @@ const DELETED_AT_ONCE: usize = 4096;
 const RELEASED_AT_ONCE: usize = 16;
 
 /// Limits of the age and the size of a tier. `None` is no limit.
-struct Limits {
+struct TierLimits {
     ms: Option<i64>,
     /// Only objects that end at or below this offset are beyond `ms`.
     expires_below: Offset,
@@ -36,19 +36,19 @@ struct Limits {
     /// The time up to which an object's age counts.
     now_ms: i64,
     /// The time from which an object's age counts, given the present time.
-    time_of: fn(&Part, i64) -> i64,
+    time_of: fn(&TierPart, i64) -> i64,
     /// A page may stand for all its objects.
     takes_pages: bool,
 }
 
 /// When an object's age begins. As for a segment, that is the later of its largest timestamp and its last append.
-pub(crate) fn newest_ms(object: &Part) -> i64 {
+pub(crate) fn newest_ms(object: &TierPart) -> i64 {
     object.max_timestamp.max(object.appended_ms)
 }
 
 /// The store keeps these records, so the earlier time counts. One in the future, from a producer or from a broker's
 /// wrong clock, must not keep them on the disks.
-fn local_ms(object: &Part, wall_ms: i64) -> i64 {
+fn local_ms(object: &TierPart, wall_ms: i64) -> i64 {
     let stated_ms = Some(object.max_timestamp).filter(|ms| *ms >= 0);
     match stated_ms.map_or(object.appended_ms, |ms| ms.min(object.appended_ms)) {
         ms if ms.saturating_sub(wall_ms) > FUTURE_MS => i64::MIN,
@@ -61,14 +61,14 @@ impl<P: NodePlatform> Led<P> {
     async fn beyond(
         &self,
         catalog: &Catalog,
-        (mut offset, next): (Offset, &Cell<Option<Part>>),
-        limits: Limits,
+        (mut offset, next): (Offset, &Cell<Option<TierPart>>),
+        limits: TierLimits,
         most: usize,
-    ) -> Result<Vec<Part>, TierError> {
+    ) -> Result<Vec<TierPart>, TierError> {
         let mut found = Vec::new();
         let wall_ms = self.tiering.context.wall_ms();
         let pending = self.slot.partition.with_state(|log| bytes_from(log, catalog.end));
-        let is_beyond = |object: &Part| {
+        let is_beyond = |object: &TierPart| {
             let later = catalog.bytes_from(object).saturating_sub(object.bytes) + pending;
             let age_ms = limits.now_ms.saturating_sub((limits.time_of)(object, wall_ms));
             limits
@@ -76,7 +76,7 @@ impl<P: NodePlatform> Led<P> {
                 .is_some_and(|ms| age_ms > ms && object.end <= limits.expires_below)
                 || limits.bytes.is_some_and(|bytes| later >= bytes)
         };
-        let stays = |object: Part| (object.base..object.end).contains(&offset) && !is_beyond(&object);
+        let stays = |object: TierPart| (object.base..object.end).contains(&offset) && !is_beyond(&object);
         if limits.ms.is_none() && limits.bytes.is_none() || next.get().is_some_and(stays) {
             return Ok(found);
         }
@@ -118,7 +118,7 @@ impl<P: NodePlatform> Led<P> {
             // Restored records are as old as their restore, at most.
             let restored_ms = context.view().image.row(&rows::RESTORED_MS.of(self.slot.key.topic));
             let has_passed = |ms: &i64| restored_ms.is_none_or(|restored_ms| now_ms.saturating_sub(restored_ms) > *ms);
-            let limits = Limits {
+            let limits = TierLimits {
                 ms: Some(total.retention_ms).filter(|ms| *ms >= 0 && has_passed(ms)),
                 expires_below: total.expires_below,
                 bytes: total.retention_bytes.try_into().ok(),
@@ -148,12 +148,12 @@ impl<P: NodePlatform> Led<P> {
         next.parts.retain(|part| part.end > start);
         // The start may be inside a page's first object for long, and a download is needed only once.
         let first_object = self.progress.next_to_expire[0].get();
-        let is_known = |page: &Part| first_object.is_some_and(|first| first.base == page.base && first.end > start);
+        let is_known = |page: &TierPart| first_object.is_some_and(|first| first.base == page.base && first.end > start);
         if let Some(page) = (next.parts.first_mut()).filter(|p| p.is_page() && p.base < start && !is_known(p)) {
             let mut objects = self.tiering.remote.objects_of(self.slot.key, page).await?;
             objects.retain(|object| object.end > start);
             self.progress.next_to_expire[0].set(objects.first().copied());
-            *page = Part::page(page.id, page.index_bytes, &objects);
+            *page = TierPart::page(page.id, page.index_bytes, &objects);
         }
         match next == *catalog {
             true => Ok(()),
@@ -174,7 +174,7 @@ impl<P: NodePlatform> Led<P> {
 
     async fn commit_release(&self, Wanted { tiering: settings, .. }: &Wanted) -> Result<(), TierError> {
         let (catalog, tiering, key) = (self.catalog(), &self.tiering, self.slot.key);
-        let limits = Limits {
+        let limits = TierLimits {
             ms: (settings.local_retention).map(|time| time.as_millis().try_into().unwrap_or(i64::MAX)),
             expires_below: Offset::MAX,
             bytes: settings.local_retention_bytes,
@@ -204,7 +204,7 @@ impl<P: NodePlatform> Led<P> {
         if let Some(node) = in_sync.find(|node| **node != view.me && !names::shares_store(&view.image, **node)) {
             return Err(TierError::NotShared { node: *node });
         }
-        let verify = async |object: &Part| {
+        let verify = async |object: &TierPart| {
             let _memory = tiering.memory.acquire(object.bytes).await;
             tiering.remote.verify(key, object).await
         };

@@ -12,7 +12,7 @@ use std::{
 
 use millrace_cluster::metadata::{
     Image, rows,
-    tier::{Catalog, ObjectId, Part, Role},
+    tier::{Catalog, ObjectId, Role, TierPart},
 };
 use millrace_engine::{Offset, PartitionKey, host::Host, sync::Budget};
 
@@ -59,7 +59,7 @@ impl Mark {
 /// An object or page that is damaged, or is suspected to be.
 #[derive(Clone)]
 struct Finding {
-    part: Part,
+    part: TierPart,
     /// Why it is not repaired, once that was tried.
     problem: Option<TierError>,
     attempts: u32,
@@ -103,7 +103,7 @@ impl Default for Scrub {
 
 impl Scrub {
     /// Has an object or page checked and repaired at once, unless it is known to be damaged.
-    pub(super) fn suspect(&self, part: Part) {
+    pub(super) fn suspect(&self, part: TierPart) {
         self.findings.borrow_mut().entry(part.id).or_insert(Finding {
             part,
             problem: None,
@@ -127,9 +127,9 @@ impl Scrub {
 }
 
 /// What is to be done next.
-enum Step {
-    Repair(Part),
-    CopyPage(Part),
+enum ScrubStep {
+    Repair(TierPart),
+    CopyPage(TierPart),
     /// Reads the object after the first mark, unless it ends after the second.
     Read(Mark, Mark),
 }
@@ -150,9 +150,9 @@ impl<P: NodePlatform> Led<P> {
         while !tiering.context.is_stopping() && self.slot.check_leads(self.progress.epoch).is_ok() {
             let step = self.next_step(&tiering.context.view().image);
             let result = match step {
-                Some(Step::Repair(part)) => self.attend(part).await,
-                Some(Step::CopyPage(page)) => self.copy_page(page).await,
-                Some(Step::Read(mark, due)) => self.read_next(mark, due).await,
+                Some(ScrubStep::Repair(part)) => self.attend(part).await,
+                Some(ScrubStep::CopyPage(page)) => self.copy_page(page).await,
+                Some(ScrubStep::Read(mark, due)) => self.read_next(mark, due).await,
                 None => break,
             };
             if let Err(error) = result {
@@ -173,7 +173,7 @@ impl<P: NodePlatform> Led<P> {
         (self.tiering.settings.scrub_interval.as_millis().try_into()).unwrap_or(i64::MAX)
     }
 
-    fn next_step(&self, image: &Image) -> Option<Step> {
+    fn next_step(&self, image: &Image) -> Option<ScrubStep> {
         let (context, scrub, key) = (&self.tiering.context, &self.progress.scrub, self.slot.key);
         let catalog =
             (image.catalogs().get(&key)).filter(|catalog| matches!(catalog.role, Role::Tier | Role::Backup))?;
@@ -188,15 +188,18 @@ impl<P: NodePlatform> Led<P> {
         let is_due = |finding: &&Finding| {
             context.host.uptime() >= finding.retry_at || finding.part.is_page() && finding.start != catalog.start
         };
-        let step = (findings.values().find(is_due).map(|finding| Step::Repair(finding.part)))
-            .or_else(|| {
-                (pages::inherited(image, catalog).filter(|p| !findings.contains_key(&p.id))).map(Step::CopyPage)
-            })
-            .or_else(|| self.next_read(catalog))?;
+        let step = (findings
+            .values()
+            .find(is_due)
+            .map(|finding| ScrubStep::Repair(finding.part)))
+        .or_else(|| {
+            (pages::inherited(image, catalog).filter(|p| !findings.contains_key(&p.id))).map(ScrubStep::CopyPage)
+        })
+        .or_else(|| self.next_read(catalog))?;
         (!image.has_row(&rows::TAIL.of(key))).then_some(step)
     }
 
-    fn next_read(&self, catalog: &Catalog) -> Option<Step> {
+    fn next_read(&self, catalog: &Catalog) -> Option<ScrubStep> {
         let (scrub, now_ms) = (&self.progress.scrub, self.tiering.context.wall_ms());
         let interval_ms = Some(self.interval_ms()).filter(|ms| *ms > 0 && catalog.has_records())?;
         let at = |wall_ms| Mark::at(wall_ms, interval_ms, self.slot.key, catalog);
@@ -205,7 +208,7 @@ impl<P: NodePlatform> Led<P> {
         let due = at(now_ms);
         let is_behind = due.pass != mark.pass || due.offset > mark.offset && due.offset >= scrub.next_end.get();
         // Uploads go first.
-        (is_behind && !self.tiering.memory.is_waited_for()).then_some(Step::Read(mark, due))
+        (is_behind && !self.tiering.memory.is_waited_for()).then_some(ScrubStep::Read(mark, due))
     }
 
     async fn read_next(&self, mark: Mark, due: Mark) -> Result<(), TierError> {
@@ -254,7 +257,7 @@ impl<P: NodePlatform> Led<P> {
     }
 
     /// Reads an object or page back, past the cache.
-    async fn damage_of(&self, part: &Part) -> Result<Option<RemoteError>, TierError> {
+    async fn damage_of(&self, part: &TierPart) -> Result<Option<RemoteError>, TierError> {
         let (tiering, key) = (&self.tiering, self.slot.key);
         // An object's batches take at most half of the memory, which leaves room for an upload.
         let bytes = if part.is_page() {
@@ -273,7 +276,7 @@ impl<P: NodePlatform> Led<P> {
         }
     }
 
-    async fn copy_page(&self, page: Part) -> Result<(), TierError> {
+    async fn copy_page(&self, page: TierPart) -> Result<(), TierError> {
         self.tiering.check_store().await?;
         match self.tiering.remote.objects_of(self.slot.key, &page).await {
             Err(cause) if cause.is_damage() => self.progress.scrub.suspect(page),
@@ -287,7 +290,7 @@ impl<P: NodePlatform> Led<P> {
     }
 
     /// Tries to repair a finding, and notes the outcome. Fails if the store or the metadata does.
-    async fn attend(&self, part: Part) -> Result<(), TierError> {
+    async fn attend(&self, part: TierPart) -> Result<(), TierError> {
         let (tiering, scrub, key) = (&self.tiering, &self.progress.scrub, self.slot.key);
         let start = self.catalog().start;
         let problem = match self.mend(part).await {
@@ -314,7 +317,7 @@ impl<P: NodePlatform> Led<P> {
     }
 
     /// The part as the catalog names it now, if it does.
-    async fn current(&self, part: &Part) -> Result<Option<Part>, TierError> {
+    async fn current(&self, part: &TierPart) -> Result<Option<TierPart>, TierError> {
         let catalog = self.catalog();
         let named = match part.is_page() {
             true => catalog.parts.iter().find(|named| named.id == part.id).copied(),
@@ -324,7 +327,7 @@ impl<P: NodePlatform> Led<P> {
     }
 
     /// Succeeds if the part is sound, replaced, or no longer needed.
-    async fn mend(&self, part: Part) -> Result<(), TierError> {
+    async fn mend(&self, part: TierPart) -> Result<(), TierError> {
         let (tiering, key) = (&self.tiering, self.slot.key);
         let reading = tiering.scrubbing.acquire(1).await;
         let Some(part) = self.current(&part).await? else {

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use millrace_cluster::metadata::tier::{Part, Role};
+use millrace_cluster::metadata::tier::{Role, TierPart};
 use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey,
     host::Host,
@@ -15,7 +15,7 @@ use millrace_engine::{
     sync::{Budget, Usage},
 };
 
-use super::{backup::Stamp, commits::Queue, error::TierError, scrub::Scrub, survey::Session};
+use super::{backup::Stamp, commits::CommitQueue, error::TierError, scrub::Scrub, survey::CutSurvey};
 use crate::{
     config::BrokerSettings,
     node::{Node, services::NodePlatform},
@@ -39,9 +39,9 @@ pub struct Tiering<P: NodePlatform> {
     /// Held while the slow pass reads, so that it has one object of the shard in memory.
     pub(super) scrubbing: Rc<Budget>,
     pub(super) rate_limit: RateLimit,
-    pub(super) commits: Queue,
+    pub(super) commits: CommitQueue,
     /// The partitions that this shard leads, and that have objects or are to have some.
-    pub(super) led: RefCell<BTreeMap<PartitionKey, Rc<Progress>>>,
+    pub(super) led: RefCell<BTreeMap<PartitionKey, Rc<UploadProgress>>>,
     /// Held while the claim is checked.
     pub(super) checking: Rc<Budget>,
     /// The last check of the claim.
@@ -65,12 +65,12 @@ pub struct Tiering<P: NodePlatform> {
     /// Why the steward's last sweep has left objects in the store.
     deletion_problem: RefCell<Option<TierError>>,
     /// This node's part in the latest cut, on the first shard.
-    pub(super) session: RefCell<Session>,
+    pub(super) session: RefCell<CutSurvey>,
 }
 
 /// What a leader remembers of a partition during one leader epoch.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct UploadProgress {
     pub(super) epoch: LeaderEpoch,
     pub(super) is_running: Cell<bool>,
     /// The uptime before which nothing is tried again.
@@ -84,11 +84,11 @@ pub(super) struct Progress {
     /// The uptime since which an upload is due.
     pub(super) due_since: Cell<Option<Duration>>,
     /// The next objects to expire in the store and on the disks. They save a download of their pages.
-    pub(super) next_to_expire: [Cell<Option<Part>>; 2],
+    pub(super) next_to_expire: [Cell<Option<TierPart>>; 2],
     /// The log's latest generation when this leader last began a whole backup.
     pub(super) backed_up_generation: Cell<Option<u32>>,
     /// A backup's first object. It saves a download of its page.
-    pub(super) first_object: Cell<Option<Part>>,
+    pub(super) first_object: Cell<Option<TierPart>>,
     /// A backup of the metadata names the objects below this offset.
     backed_up_end: Cell<Offset>,
     /// A version of the metadata that no checked backup has yet, and the end of the objects in that version.
@@ -97,7 +97,7 @@ pub(super) struct Progress {
     pub(super) scrub: Scrub,
 }
 
-impl Progress {
+impl UploadProgress {
     pub(super) fn new(epoch: LeaderEpoch) -> Self {
         Self {
             epoch,
@@ -190,7 +190,7 @@ impl<P: NodePlatform> Tiering<P> {
             memory: Budget::new(bytes),
             scrubbing: Budget::new(1),
             rate_limit: RateLimit::new(&context.shared.pools.upload_rate, &context.host),
-            commits: Queue::default(),
+            commits: CommitQueue::default(),
             led: RefCell::default(),
             checking: Budget::new(1),
             checked: RefCell::default(),

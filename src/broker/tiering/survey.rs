@@ -24,8 +24,8 @@ use crate::{
     shard::{context::Context, topics::is_internal},
     tiering::{
         Tiering,
-        error::{CutError, Refusal},
-        offsets::{self, Groups, Kind},
+        error::{CutError, PointRefusal},
+        offsets::{self, CoordinatorKind, Groups},
     },
 };
 
@@ -51,7 +51,7 @@ pub(super) enum Call {
 }
 
 #[derive(Archive, Serialize, Deserialize, Debug)]
-struct Request {
+struct SurveyRequest {
     /// Tells the cuts of two stewards apart.
     cut: u64,
     call: Call,
@@ -79,7 +79,7 @@ pub(super) struct Survey {
 
 /// What a node's first shard remembers between the calls of a cut.
 #[derive(Default)]
-pub(super) struct Session {
+pub(super) struct CutSurvey {
     cut: u64,
     /// For each shard, the number of commits that had begun at the pause.
     begun: Vec<u64>,
@@ -101,10 +101,10 @@ pub(super) async fn call<P: NodePlatform>(
     call: Call,
 ) -> Result<Vec<u8>, CutError> {
     let unreachable = |reason: String| CutError::Unreachable { node, reason };
-    let request = encode(&Request { cut, call }).into();
+    let request = encode(&SurveyRequest { cut, call }).into();
     let response = node_calls::call_node(&tiering.node.replication, Channel::Points, node, request).await;
     let response = response.map_err(|error| unreachable(error.to_string()))?;
-    let outcome: Result<Vec<u8>, Refusal> = decode(&response).map_err(|error| unreachable(error.to_string()))?;
+    let outcome: Result<Vec<u8>, PointRefusal> = decode(&response).map_err(|error| unreachable(error.to_string()))?;
     outcome.map_err(|refusal| CutError::Refused { node, refusal })
 }
 
@@ -114,43 +114,46 @@ pub(super) fn serve<P: NodePlatform>(tiering: &Rc<Tiering<P>>) {
     (tiering.node.replication.calls).serve_node(Channel::Points, move |request: Bytes| {
         let tiering = weak.upgrade();
         async move {
-            let outcome = match (tiering, decode::<Request>(&request)) {
+            let outcome = match (tiering, decode::<SurveyRequest>(&request)) {
                 (Some(tiering), Ok(request)) => respond(&tiering, request).await,
-                _ => Err(Refusal::Interrupted),
+                _ => Err(PointRefusal::Interrupted),
             };
             encode(&outcome).into()
         }
     });
 }
 
-async fn respond<P: NodePlatform>(tiering: &Tiering<P>, Request { cut, call }: Request) -> Result<Vec<u8>, Refusal> {
+async fn respond<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    SurveyRequest { cut, call }: SurveyRequest,
+) -> Result<Vec<u8>, PointRefusal> {
     let node = &tiering.node;
     // Another steward may begin a cut during any wait.
     let session = || {
         let session = tiering.session.borrow_mut();
-        (session.cut == cut).then_some(session).ok_or(Refusal::Interrupted)
+        (session.cut == cut).then_some(session).ok_or(PointRefusal::Interrupted)
     };
     match call {
         Call::Pause { may_upload } => {
-            tiering.session.replace(Session {
+            tiering.session.replace(CutSurvey {
                 cut,
-                ..Session::default()
+                ..CutSurvey::default()
             });
             if !may_upload
                 && on_all_shards(node, async |node| has_pending(&node))
                     .await?
                     .contains(&true)
             {
-                return Err(Refusal::NotUploaded);
+                return Err(PointRefusal::NotUploaded);
             }
             // No leader may take records for a topic that the steward has seen closed.
             if may_upload && node.coordinator().controller.catch_up(node).await != CaughtUp::Yes {
-                return Err(Refusal::Interrupted);
+                return Err(PointRefusal::Interrupted);
             }
             // The steward's `Resume` may have overtaken this call.
             drop(session()?);
             for paused in on_all_shards(node, pause).await? {
-                let (begun, coordinated) = paused.ok_or(Refusal::MarkersMissing)?;
+                let (begun, coordinated) = paused.ok_or(PointRefusal::MarkersMissing)?;
                 let mut session = session()?;
                 session.begun.push(begun);
                 session.survey.coordinated.extend(coordinated);
@@ -169,10 +172,10 @@ async fn respond<P: NodePlatform>(tiering: &Tiering<P>, Request { cut, call }: R
             session()?.survey.ends = ends.concat();
         }
         Call::Resume => {
-            let Session { begun, survey, .. } = std::mem::take(&mut *session()?);
+            let CutSurvey { begun, survey, .. } = std::mem::take(&mut *session()?);
             let resume = async |node: Rc<Node<P>>| node.transactions.pause.resume();
             if on_all_shards(node, resume).await? != begun {
-                return Err(Refusal::PauseEnded);
+                return Err(PointRefusal::PauseEnded);
             }
             let encoded = tiering.context.host.spawn_blocking(move || encode(&survey).into());
             let encoded = encoded.await;
@@ -197,14 +200,14 @@ async fn respond<P: NodePlatform>(tiering: &Tiering<P>, Request { cut, call }: R
 async fn on_all_shards<P: NodePlatform, T: Send + 'static, F: Future<Output = T> + 'static>(
     node: &Rc<Node<P>>,
     work: impl Fn(Rc<Node<P>>) -> F + Clone + Send + 'static,
-) -> Result<Vec<T>, Refusal> {
+) -> Result<Vec<T>, PointRefusal> {
     let shards = (0..node.router.shards()).map(|shard| (shard, ())).collect();
     let each = move |node, _| {
         let done = work(node);
         async { vec![done.await] }
     };
     let results = node.router.scatter(node, shards, each).await.into_iter();
-    results.collect::<Result<_, _>>().map_err(|_| Refusal::Interrupted)
+    results.collect::<Result<_, _>>().map_err(|_| PointRefusal::Interrupted)
 }
 
 /// The replicas that a shard leads and that a restore point may wait for, with their leader epochs.
@@ -244,8 +247,8 @@ async fn copy_offsets<P: NodePlatform>(node: Rc<Node<P>>) -> Survey {
         if let (Some(key), Some(groups)) = (key, offsets::gather(&node, term).await) {
             survey.coordinated.push((key.into(), epoch.0));
             match kind {
-                Kind::Groups => survey.groups.extend(groups),
-                Kind::Shares => survey.shares.extend(groups),
+                CoordinatorKind::Groups => survey.groups.extend(groups),
+                CoordinatorKind::Shares => survey.shares.extend(groups),
             }
         }
     }

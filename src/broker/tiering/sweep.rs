@@ -16,14 +16,14 @@ use millrace_cluster::metadata::{
     Image,
     points::Loan,
     rows,
-    tier::{Catalogs, ObjectId, Part},
+    tier::{Catalogs, ObjectId, TierPart},
 };
 use millrace_engine::{PartitionKey, host::Host, sync::concurrently};
 use uuid::Uuid;
 
 use super::{
     error::TierError,
-    garbage::{self, Change, Horizon},
+    garbage::{self, CatalogDifference, Horizon},
     state::Tiering,
 };
 use crate::{
@@ -49,7 +49,7 @@ type Folder = (u32, PartitionKey);
 /// An object that a catalog has dropped.
 struct Dropped {
     key: PartitionKey,
-    part: Part,
+    part: TierPart,
     dropped_in: u64,
 }
 
@@ -82,7 +82,7 @@ pub(super) struct Changes {
     /// The catalogs at the last look, and their version of the metadata.
     seen: Option<(u64, Catalogs)>,
     /// Each with the generation after it.
-    changes: Vec<(PartitionKey, u64, Change)>,
+    changes: Vec<(PartitionKey, u64, CatalogDifference)>,
     /// Deleted topics, each with a version of the metadata that lacks it.
     deleted: BTreeMap<Uuid, u64>,
 }
@@ -197,7 +197,7 @@ impl Sweeper {
         &mut self,
         tiering: &Tiering<P>,
         horizon: &Horizon,
-        mut noted: Vec<(PartitionKey, u64, Change)>,
+        mut noted: Vec<(PartitionKey, u64, CatalogDifference)>,
     ) -> Result<(), TierError> {
         // Kept points hold objects for days, which is the time scale of the slow pass.
         if horizon.has_kept_point() {
@@ -213,7 +213,7 @@ impl Sweeper {
             if change.may_hide || !gone.as_ref().is_ok_and(|gone| gone.len() <= room) {
                 self.plan_listing(horizon, key, dropped_in);
             }
-            let is_own = |part: &Part| {
+            let is_own = |part: &TierPart| {
                 own_eras(&view.image).contains(&part.id.era) && names::holder(&view.image, &key, part.id) == key
             };
             let gone = gone.unwrap_or_default().into_iter().filter(is_own);
@@ -444,8 +444,8 @@ impl Sweeper {
 async fn gone_parts<P: NodePlatform>(
     tiering: &Tiering<P>,
     key: PartitionKey,
-    change: &Change,
-) -> Result<Vec<Part>, RemoteError> {
+    change: &CatalogDifference,
+) -> Result<Vec<TierPart>, RemoteError> {
     let (mut gone, stays) = (BTreeMap::new(), named(tiering, key, &change.pages).await?);
     for part in &change.gone {
         let objects = tiering.remote.objects_of(key, part).await?;
@@ -458,7 +458,7 @@ async fn gone_parts<P: NodePlatform>(
 async fn named<P: NodePlatform>(
     tiering: &Tiering<P>,
     key: PartitionKey,
-    parts: &[Part],
+    parts: &[TierPart],
 ) -> Result<BTreeSet<ObjectId>, RemoteError> {
     let mut ids = BTreeSet::new();
     for part in parts {

@@ -11,7 +11,7 @@ use millrace_net::backoff::Backoff;
 
 use super::{
     error::TierError,
-    state::{Progress, Tiering},
+    state::{Tiering, UploadProgress},
 };
 use crate::{
     config::TopicTiering, error::BrokerError, node::services::NodePlatform, replication::slot::Slot,
@@ -43,7 +43,7 @@ pub(super) struct Wanted {
 pub(super) struct Led<P: NodePlatform> {
     pub(super) tiering: Rc<Tiering<P>>,
     pub(super) slot: Rc<Slot>,
-    pub(super) progress: Rc<Progress>,
+    pub(super) progress: Rc<UploadProgress>,
     /// The cluster's claim when the look began. After a move to another store, its objects may be in the old one.
     claim: Option<Arc<str>>,
 }
@@ -76,7 +76,7 @@ pub(super) async fn run<P: NodePlatform>(tiering: Rc<Tiering<P>>) {
                     continue;
                 }
                 let known = (tiering.led.borrow().get(&slot.key).cloned()).filter(|known| known.epoch == epoch);
-                let progress = known.unwrap_or_else(|| Rc::new(Progress::new(epoch)));
+                let progress = known.unwrap_or_else(|| Rc::new(UploadProgress::new(epoch)));
                 led.insert(slot.key, Rc::clone(&progress));
                 let partition = || Led {
                     tiering: Rc::clone(&tiering),

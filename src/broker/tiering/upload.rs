@@ -4,7 +4,7 @@
 use std::{ops::Range, rc::Rc, time::Duration};
 
 use bytes::Bytes;
-use millrace_cluster::metadata::tier::{Catalog, OBJECTS_MAX, ObjectId, Part, Role};
+use millrace_cluster::metadata::tier::{Catalog, OBJECTS_MAX, ObjectId, Role, TierPart};
 use millrace_engine::{
     Offset,
     host::Host,
@@ -39,7 +39,7 @@ const SEEN_INTERVALS: u32 = 5;
 
 /// An object in memory.
 pub(super) struct Built {
-    pub(super) part: Part,
+    pub(super) part: TierPart,
     epochs: Vec<EpochStart>,
     /// The offset after its last batch of a transaction.
     transactional_end: Offset,
@@ -287,10 +287,10 @@ impl<P: NodePlatform> Led<P> {
         Ok(())
     }
 
-    pub(super) async fn write_page(&self, next: &Catalog, objects: Vec<Part>) -> Result<Part, TierError> {
+    pub(super) async fn write_page(&self, next: &Catalog, objects: Vec<TierPart>) -> Result<TierPart, TierError> {
         let id = self.new_id(next);
         let content = format::encode_page(self.slot.key, id, objects.clone());
-        let page = Part::page(id, content.len() as u32, &objects);
+        let page = TierPart::page(id, content.len() as u32, &objects);
         self.put(id, vec![content], self.tiering.memory.nothing()).await.await?;
         // The page replaces the only list of objects whose records have left the disks, so it is read back.
         self.tiering.remote.objects_of(self.slot.key, &page).await?;
@@ -298,12 +298,12 @@ impl<P: NodePlatform> Led<P> {
     }
 
     /// Uploads the records of a missing or altered object again, and commits that.
-    pub(super) async fn repair(&self, lost: &Part) -> Result<(), TierError> {
+    pub(super) async fn repair(&self, lost: &TierPart) -> Result<(), TierError> {
         self.replace_object(lost, lost.base, lost.appended_ms).await
     }
 
     /// Replaces an object by one that begins at `base` and lacks the deleted records, and commits that.
-    async fn replace_object(&self, old: &Part, base: Offset, appended_ms: i64) -> Result<(), TierError> {
+    async fn replace_object(&self, old: &TierPart, base: Offset, appended_ms: i64) -> Result<(), TierError> {
         let mut next = Catalog::clone(&self.catalog());
         let offsets = old.base.max(next.start)..old.end;
         // A client may have deleted the records since the object was verified.
@@ -346,7 +346,7 @@ impl<P: NodePlatform> Led<P> {
             true => (u64::MAX, offsets.end),
             false => (tiering.object_bytes, Offset::MAX),
         };
-        let mut part = Part::default();
+        let mut part = TierPart::default();
         (part.id, part.base, part.end, part.max_timestamp) = (self.new_id(next), base, base, -1);
         let (mut chunks, mut content, mut epochs) = (Vec::new(), Vec::new(), Vec::<EpochStart>::new());
         let mut transactional_end = Offset(0);

@@ -10,7 +10,7 @@ use millrace_cli_common::requests::Cluster;
 use millrace_client::requests::{ClientError, Connection, tell};
 use millrace_cluster::{
     metadata::NodeId,
-    planner::{Move, Obstacle, Partition, Refusal, Window},
+    planner::{Move, Obstacle, PlannedPartition, RefusedMove, Window},
 };
 
 use super::{
@@ -24,9 +24,9 @@ use super::{
 const SETTLING: Duration = Duration::from_secs(2);
 
 /// How a drain has ended.
-pub(super) enum Outcome {
+pub(super) enum DrainEnd {
     /// The replicas in `kept` could not move, and all others have.
-    Ended { moved: usize, kept: Vec<Refusal> },
+    Ended { moved: usize, kept: Vec<RefusedMove> },
     /// Someone has let the node take replicas again.
     Undone,
 }
@@ -35,7 +35,7 @@ pub(super) enum Outcome {
 ///
 /// # Errors
 /// [`ClientError`].
-pub(super) fn move_from(brokers: &mut Cluster, node: i32) -> Result<Outcome, ClientError> {
+pub(super) fn move_from(brokers: &mut Cluster, node: i32) -> Result<DrainEnd, ClientError> {
     let mut progress = None;
     // When each node was up last. One that only restarts goes on with what it has copied.
     let mut seen: HashMap<i32, Instant> = HashMap::new();
@@ -44,11 +44,11 @@ pub(super) fn move_from(brokers: &mut Cluster, node: i32) -> Result<Outcome, Cli
     loop {
         let mut survey = brokers.with_any(Survey::take)?;
         if survey.places.iter().any(|place| place.node.0 == node) {
-            return Ok(Outcome::Undone);
+            return Ok(DrainEnd::Undone);
         }
         seen.extend(survey.cluster.nodes().map(|n| (n, Instant::now())));
         let is_down = |n: i32| seen.get(&n).is_none_or(|at| at.elapsed() > STALLED);
-        let Step { mut moves, kept } = plan(&mut survey, NodeId(node), is_down);
+        let DrainStep { mut moves, kept } = plan(&mut survey, NodeId(node), is_down);
         let mut left = names(survey.cluster.held_by(node));
         let held = left.len();
         let stuck = BTreeSet::from_iter(kept.iter().map(|refusal| &refusal.partition));
@@ -58,7 +58,7 @@ pub(super) fn move_from(brokers: &mut Cluster, node: i32) -> Result<Outcome, Cli
             worked_at = Instant::now();
         } else if kept.is_empty() || worked_at.elapsed() > SETTLING {
             let moved = progress.total.saturating_sub(held);
-            return Ok(Outcome::Ended { moved, kept });
+            return Ok(DrainEnd::Ended { moved, kept });
         }
         brokers.with_any(|client| survey.check_disks(client, |one| one.from.contains(&NodeId(node))))?;
         let mut others = survey.advancing();
@@ -144,21 +144,21 @@ pub(super) fn cancel_moves(client: &mut Connection, node: i32) -> Result<usize, 
 }
 
 /// What a drain can do next, and what it cannot.
-pub(super) struct Step {
+pub(super) struct DrainStep {
     pub moves: Vec<Move>,
     /// The node's replicas that cannot move.
-    pub kept: Vec<Refusal>,
+    pub kept: Vec<RefusedMove>,
 }
 
 /// The moves that replace `node` in each partition with a replica there. Running ones are left alone, unless they wait
 /// for a new replica on `node` or on one that `is_down`, or keep a replica on `node` while it `is_down`: these get
 /// another target.
-pub(super) fn plan(survey: &mut Survey, node: NodeId, is_down: impl Fn(i32) -> bool) -> Step {
+pub(super) fn plan(survey: &mut Survey, node: NodeId, is_down: impl Fn(i32) -> bool) -> DrainStep {
     // The replicas of a node that is down are copied at once, even if its whole rack is lost.
     survey
         .places
         .retain(|place| place.node != node && (place.active || survey.cluster.is_up(node.0)));
-    let is_leaving = |partition: &Partition, replica: NodeId| {
+    let is_leaving = |partition: &PlannedPartition, replica: NodeId| {
         let is_stuck = |other: &NodeId| partition.is_adding(*other) && (*other == node || is_down(other.0));
         let is_here = partition.settled.contains(&node) || partition.target.contains(&node);
         // A move does not end while a replica that it keeps is down.
@@ -177,16 +177,16 @@ pub(super) fn plan(survey: &mut Survey, node: NodeId, is_down: impl Fn(i32) -> b
     });
     // An offline partition keeps its replica even if a move has begun to replace it.
     kept.extend(plan.offline_on(node));
-    Step {
+    DrainStep {
         moves: plan.moves(),
         kept,
     }
 }
 
 /// Names the partitions whose replicas cannot move, with the remedies.
-pub(super) fn explain(kept: &[Refusal]) -> String {
+pub(super) fn explain(kept: &[RefusedMove]) -> String {
     let (offline, others): (Vec<_>, Vec<_>) = kept.iter().partition(|one| one.obstacle == Obstacle::Offline);
-    let named = |some: &[&Refusal]| listed(&Vec::from_iter(some.iter().map(|one| one.partition.clone())));
+    let named = |some: &[&RefusedMove]| listed(&Vec::from_iter(some.iter().map(|one| one.partition.clone())));
     let mut sentences = Vec::new();
     if let Some((first, more)) = others.split_first() {
         sentences.push(first.to_string());

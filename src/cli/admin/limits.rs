@@ -21,7 +21,7 @@ use crate::admin_command::{self, refused};
 
 /// The limits that the nodes report.
 #[derive(Serialize)]
-pub(super) struct Limits {
+pub(super) struct NodeLimits {
     near_limits: Vec<NearLimit>,
     /// Nodes that are up, and did not say how full their limits are.
     unchecked_limits: Vec<UncheckedNode>,
@@ -46,7 +46,7 @@ struct StoreProblem {
 }
 
 /// Asks these brokers, all at the same time.
-pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker], may_have_store: bool) -> Limits {
+pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker], may_have_store: bool) -> NodeLimits {
     let (mut tables, mut unchecked_limits, mut store_problems) = (Vec::new(), Vec::new(), Vec::new());
     let mut set_aside = Vec::new();
     for (node, result) in ask_each(target, brokers, |_, connection| ask(connection, may_have_store)) {
@@ -62,7 +62,7 @@ pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker], may_have
             }),
         }
     }
-    Limits {
+    NodeLimits {
         near_limits: NearLimit::among(tables.iter().map(|(node, table)| (*node, &table[..]))),
         unchecked_limits,
         store_problems,
@@ -95,7 +95,7 @@ fn or_default<T: DeserializeOwned + Default>(
     }
 }
 
-impl fmt::Display for Limits {
+impl fmt::Display for NodeLimits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for SetAside { node, listing } in &self.set_aside {
             for entry in &listing.entries {

@@ -8,14 +8,14 @@ use std::{
 use indicatif::HumanDuration;
 
 use super::snapshot::listed;
-use crate::progress::Progress;
+use crate::progress::ProgressLine;
 
 /// Time without progress after which it is printed what is waited for.
 pub(super) const STALLED: Duration = Duration::from_secs(10);
 
 /// Shows how many partitions are left.
 pub(super) struct Moves {
-    progress: Progress,
+    progress: ProgressLine,
     pub(super) total: usize,
     least: usize,
     since: Instant,
@@ -24,7 +24,7 @@ pub(super) struct Moves {
 impl Moves {
     pub(super) fn new(total: usize) -> Self {
         Self {
-            progress: Progress::counting(total, "partitions moved"),
+            progress: ProgressLine::counting(total, "partitions moved"),
             total,
             least: usize::MAX,
             since: Instant::now(),

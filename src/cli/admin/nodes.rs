@@ -19,11 +19,11 @@ use millrace_net::kafka::messages::{
 };
 
 use super::{
-    draining::{self, Outcome},
+    draining::{self, DrainEnd},
     snapshot::{self, Snapshot},
     survey::Survey,
 };
-use crate::progress::Progress;
+use crate::progress::ProgressLine;
 
 /// Time for a new voter to catch up with the metadata log, ms.
 const CATCH_UP_TIMEOUT_MS: i32 = 30_000;
@@ -34,7 +34,7 @@ const CATCH_UP_TIMEOUT_MS: i32 = 30_000;
 /// [`ClientError`].
 pub fn add(target: &Target, node: i32) -> Result<String, ClientError> {
     let mut client = Connection::to_any(target)?;
-    let _progress = Progress::waiting(&format!("waiting for node {node} to catch up"));
+    let _progress = ProgressLine::waiting(&format!("waiting for node {node} to catch up"));
     let request = AddRaftVoterRequest {
         cluster_id: None,
         voter_id: node,
@@ -204,8 +204,8 @@ pub(crate) fn drain(target: &Target, node: i32) -> Result<(usize, String), Clien
     }
     set_draining(brokers.any(), node, true)?;
     let (moved, kept) = match draining::move_from(&mut brokers, node) {
-        Ok(Outcome::Ended { moved, kept }) => (moved, kept),
-        Ok(Outcome::Undone) => {
+        Ok(DrainEnd::Ended { moved, kept }) => (moved, kept),
+        Ok(DrainEnd::Undone) => {
             // This command may have begun further moves during the undo.
             brokers.with_any(|client| draining::cancel_moves(client, node))?;
             return Err(ClientError::Refused(format!(

@@ -15,11 +15,11 @@ use serde::Serialize;
 
 use super::{
     damage::{self, Damage, UncheckedNode},
-    limits::{self, Limits},
+    limits::{self, NodeLimits},
     narrow::{self, NarrowPartition},
     reassignments,
     snapshot::{Snapshot, health, is_in_sync},
-    upgrade::Step,
+    upgrade::LevelRaise,
 };
 use crate::admin_command;
 
@@ -46,9 +46,9 @@ pub struct Status {
     #[serde(flatten)]
     damage: Damage,
     #[serde(flatten)]
-    limits: Limits,
+    limits: NodeLimits,
     /// The feature level, and what waits for a higher one. `None` for Apache Kafka.
-    features: Option<Step>,
+    features: Option<LevelRaise>,
     /// `None` if the broker is too old, or the user lacks the right.
     survives: Option<Survival>,
 }
@@ -164,7 +164,7 @@ impl Status {
         let draining = snapshot.quorum.draining(&mut client).unwrap_or_default();
         let slow_disks = snapshot.quorum.marked(&mut client, SLOW_DISK).unwrap_or_default();
         let places = snapshot.places(&mut client)?;
-        let features = Step::of(&mut client, &snapshot, None)?;
+        let features = LevelRaise::of(&mut client, &snapshot, None)?;
         let staying = places.iter().filter(|place| !draining.contains(&place.node.0));
         let too_few_racks = narrow::find(&mut client, &snapshot, &Vec::from_iter(staying.cloned()));
         // Without a quorum the broker would wait for one, and then refuse.

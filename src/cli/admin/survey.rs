@@ -11,7 +11,7 @@ use millrace_cli_common::requests::Cluster;
 use millrace_client::requests::{ClientError, Connection, tell};
 use millrace_cluster::{
     metadata::NodeId,
-    planner::{Move, Partition, Plan, Usage, Window, placement::Place},
+    planner::{Move, Plan, PlannedPartition, Usage, Window, placement::Place},
 };
 use millrace_net::kafka::messages::metadata::MetadataResponsePartition;
 
@@ -77,8 +77,8 @@ impl Survey {
         Plan::new(self.places.clone(), topics.collect(), &self.usage)
     }
 
-    fn partition(&self, topic: &str, state: &MetadataResponsePartition) -> Partition {
-        let mut partition = Partition::on(nodes(&state.replica_nodes));
+    fn partition(&self, topic: &str, state: &MetadataResponsePartition) -> PlannedPartition {
+        let mut partition = PlannedPartition::on(nodes(&state.replica_nodes));
         partition.is_offline = is_offline(state);
         let lags = |node: &NodeId| !is_in_sync(state, node.0);
         partition.lagging = partition.settled.iter().copied().filter(lags).collect();

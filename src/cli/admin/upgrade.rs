@@ -91,7 +91,7 @@ struct Capability {
 
 /// A cluster's feature level, and what a higher one changes.
 #[derive(Serialize)]
-pub(super) struct Step {
+pub(super) struct LevelRaise {
     pub(super) level: u16,
     target_level: u16,
     enables: Vec<Capability>,
@@ -99,7 +99,7 @@ pub(super) struct Step {
     compact_topics: Option<Vec<String>>,
 }
 
-impl Step {
+impl LevelRaise {
     /// The step to level `to`, or to the highest that this program knows. `None` for Apache Kafka.
     pub(super) fn of(
         client: &mut Connection,
@@ -152,7 +152,7 @@ impl Step {
 #[derive(Serialize)]
 pub struct Upgrade {
     #[serde(flatten)]
-    step: Step,
+    step: LevelRaise,
     dry_run: bool,
     is_raised: bool,
     /// Nodes that are up, and whose build does not support the target level.
@@ -169,7 +169,7 @@ impl Upgrade {
     pub fn run(target: &Target, to: Option<u16>, dry_run: bool) -> Result<Self, ClientError> {
         let mut client = Connection::to_any(target)?;
         let snapshot = Snapshot::take(&mut client)?;
-        let step = Step::of(&mut client, &snapshot, to)?.ok_or_else(|| {
+        let step = LevelRaise::of(&mut client, &snapshot, to)?.ok_or_else(|| {
             ClientError::Refused(format!(
                 "this cluster has no feature {LEVEL}: for Apache Kafka, use kafka-features"
             ))

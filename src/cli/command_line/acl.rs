@@ -130,7 +130,7 @@ impl About {
 
 /// An entry as the commands show it.
 #[derive(Serialize)]
-struct Entry {
+struct ShownAcl {
     principal: String,
     host: String,
     permission: &'static str,
@@ -139,7 +139,7 @@ struct Entry {
     name: String,
 }
 
-impl Entry {
+impl ShownAcl {
     fn new(resource: (i8, &str, i8), principal: &str, host: &str, operation: i8, permission: i8) -> Self {
         let (kind, name, pattern) = resource;
         let is_prefix = pattern == PatternType::Prefixed.code();
@@ -154,7 +154,7 @@ impl Entry {
     }
 }
 
-fn entries(list: &[Entry]) -> String {
+fn entries(list: &[ShownAcl]) -> String {
     let rows = list.iter().map(|e| {
         [
             e.principal.clone(),
@@ -200,7 +200,7 @@ impl Acl {
     }
 }
 
-fn add(about: &About, operations: &[Operation], deny: bool, at: &At) -> Result<Vec<Entry>, ClientError> {
+fn add(about: &About, operations: &[Operation], deny: bool, at: &At) -> Result<Vec<ShownAcl>, ClientError> {
     let resources = about.resources();
     let Some(principal) = about.principal() else {
         return Err(ClientError::Refused(
@@ -239,7 +239,7 @@ fn add(about: &About, operations: &[Operation], deny: bool, at: &At) -> Result<V
     check_applied(answer.results.iter().map(|result| &result.error_message))?;
     let made = creations.iter().map(|c| {
         let resource = (c.resource_type, c.resource_name.as_str(), c.resource_pattern_type);
-        Entry::new(resource, &c.principal, &c.host, c.operation, c.permission_type)
+        ShownAcl::new(resource, &c.principal, &c.host, c.operation, c.permission_type)
     });
     Ok(made.collect())
 }
@@ -313,7 +313,7 @@ fn filters(about: &About) -> Vec<DeleteAclsFilter> {
     resources.into_iter().map(one).collect()
 }
 
-fn list(about: &About, at: &At) -> Result<Vec<Entry>, ClientError> {
+fn list(about: &About, at: &At) -> Result<Vec<ShownAcl>, ClientError> {
     let mut cluster = Cluster::connect(&at.target()?)?;
     let mut found = Vec::new();
     for filter in filters(about) {
@@ -341,11 +341,11 @@ fn list(about: &About, at: &At) -> Result<Vec<Entry>, ClientError> {
     Ok(found)
 }
 
-fn entry_of(resource: (i8, &str, i8), acl: &millrace_net::kafka::messages::describe_acls::AclDescription) -> Entry {
-    Entry::new(resource, &acl.principal, &acl.host, acl.operation, acl.permission_type)
+fn entry_of(resource: (i8, &str, i8), acl: &millrace_net::kafka::messages::describe_acls::AclDescription) -> ShownAcl {
+    ShownAcl::new(resource, &acl.principal, &acl.host, acl.operation, acl.permission_type)
 }
 
-fn delete(about: &About, operations: &[Operation], at: &At) -> Result<Vec<Entry>, ClientError> {
+fn delete(about: &About, operations: &[Operation], at: &At) -> Result<Vec<ShownAcl>, ClientError> {
     let mut all = filters(about);
     if about.user.is_none() && about.host.is_none() && about.resources().is_empty() {
         let reason = "this would delete all ACLs: name a user, a topic, a group, a transactional id or the cluster";
@@ -368,7 +368,7 @@ fn delete(about: &About, operations: &[Operation], at: &At) -> Result<Vec<Entry>
         ClientError::check(result.error_code, result.error_message.as_ref())?;
         let entry = |a: &DeleteAclsMatchingAcl| {
             let resource = (a.resource_type, a.resource_name.as_str(), a.pattern_type);
-            Entry::new(resource, &a.principal, &a.host, a.operation, a.permission_type)
+            ShownAcl::new(resource, &a.principal, &a.host, a.operation, a.permission_type)
         };
         deleted.extend(result.matching_acls.iter().map(entry));
     }

@@ -22,7 +22,7 @@ use super::{
     cluster::DEGRADED,
     cluster_restore::argument,
     place::past_time,
-    steps::{Failure, Session},
+    steps::{AttemptFailure, CommandSession},
 };
 use crate::output::{Output, show, table};
 
@@ -94,7 +94,7 @@ impl Backup {
                 at,
                 topic,
             } => {
-                let mut session = Session::new(&at, "reading the backup")?;
+                let mut session = CommandSession::new(&at, "reading the backup")?;
                 let mut points: Points = session.step(&Command::List { cluster_id })?;
                 if let Some(name) = &topic {
                     keep_topic(&mut points, name);
@@ -116,7 +116,7 @@ impl Backup {
                     skips_damage: true,
                     ..Choice::default()
                 };
-                let (began_ms, mut session) = (now_ms(), Session::new(&at, "reading the backup")?);
+                let (began_ms, mut session) = (now_ms(), CommandSession::new(&at, "reading the backup")?);
                 let mut verified = backup_check::verify(&mut session, cluster_id.as_deref(), choice, !quick)?;
                 let age = |time_ms: i64| Duration::from_millis(began_ms.saturating_sub(time_ms).max(0).cast_unsigned());
                 verified
@@ -131,7 +131,7 @@ impl Backup {
                 Ok((text, if is_sound { 0 } else { DEGRADED }))
             }
             Self::Now { timeout, output, at } => {
-                let taken = take(&mut Session::new(&at, "taking a restore point")?, timeout)?;
+                let taken = take(&mut CommandSession::new(&at, "taking a restore point")?, timeout)?;
                 Ok((show(output, &taken, taken_text), 0))
             }
         }
@@ -151,12 +151,12 @@ fn keep_topic(points: &mut Points, name: &str) {
 }
 
 /// Why the cluster has no newer restore point, if a broker says so.
-fn problem(session: &mut Session) -> Option<String> {
+fn problem(session: &mut CommandSession) -> Option<String> {
     let all: Vec<Problems> = session.ask_each(&Command::Problems).ok()?;
     all.into_iter().find_map(|problems| problems.point)
 }
 
-fn take(session: &mut Session, timeout: Duration) -> Result<Taken, ClientError> {
+fn take(session: &mut CommandSession, timeout: Duration) -> Result<Taken, ClientError> {
     let (began, version) = (Instant::now(), session.step(&Command::Request)?);
     session.repeat(|session| {
         if let Some(taken) = session.ask(&Command::Await { version })? {
@@ -165,7 +165,7 @@ fn take(session: &mut Session, timeout: Duration) -> Result<Taken, ClientError> 
         let reason = problem(session).unwrap_or_else(|| "the restore point is being taken".into());
         match began.elapsed() < timeout {
             true => Ok(Err(reason)),
-            false => Err(Failure::Lasting(ClientError::Refused(format!(
+            false => Err(AttemptFailure::Lasting(ClientError::Refused(format!(
                 "the store has no new restore point after {}: {}",
                 HumanDuration(timeout),
                 escaped(&reason)

@@ -9,7 +9,7 @@ use millrace_broker::tiering::{
 };
 use millrace_client::requests::{ClientError, terminal::escaped};
 
-use super::steps::{Failure, Session};
+use super::steps::{AttemptFailure, CommandSession};
 
 /// Damaged ranges that an error or a report names.
 const NAMED_MAX: usize = 20;
@@ -18,8 +18,8 @@ const TELL_EVERY: Duration = Duration::from_mins(1);
 
 /// Adds up the results of `call`, which begins at a cursor.
 pub(super) fn check(
-    session: &mut Session,
-    mut call: impl FnMut(&mut Session, Option<Cursor>) -> Result<Checked, ClientError>,
+    session: &mut CommandSession,
+    mut call: impl FnMut(&mut CommandSession, Option<Cursor>) -> Result<Checked, ClientError>,
 ) -> Result<Checked, ClientError> {
     let (mut all, mut told_at) = (Checked::default(), Instant::now());
     session.progress.describe("checking objects");
@@ -50,7 +50,7 @@ pub(super) fn check(
 
 /// Checks what a restore of a cluster would take.
 pub(super) fn verify(
-    session: &mut Session,
+    session: &mut CommandSession,
     cluster_id: Option<&str>,
     choice: Choice,
     reads_all: bool,
@@ -100,12 +100,12 @@ pub(super) fn accept(damage: &[Damage], skips_damage: bool) -> Result<Vec<String
 }
 
 /// Fails if a damaged object holds up a restored partition of a topic, or of any.
-pub(super) fn check_refills(session: &mut Session, topic: Option<&str>) -> Result<(), Failure> {
+pub(super) fn check_refills(session: &mut CommandSession, topic: Option<&str>) -> Result<(), AttemptFailure> {
     // A broker that is down or of an older release is asked in vain, and the restore goes on.
     let all: Vec<Problems> = session.ask_each(&Command::Problems).unwrap_or_default();
     let mut refills = all.iter().flat_map(|problems| &problems.refills);
     match refills.find(|(of, _)| topic.is_none_or(|topic| topic == of)) {
-        Some((_, cause)) => Err(Failure::Lasting(ClientError::Refused(format!(
+        Some((_, cause)) => Err(AttemptFailure::Lasting(ClientError::Refused(format!(
             "cannot restore {}. Put the object back and repeat this command, or repeat it with --skip-damaged to give \
              its records up",
             escaped(cause)

@@ -25,7 +25,7 @@ use crate::{
         upgrade::Upgrade,
     },
     output::{Output, report, show},
-    progress::Progress,
+    progress::ProgressLine,
 };
 
 /// Exit code of `cluster status` if a node is down, or a partition is offline or damaged.
@@ -250,7 +250,7 @@ impl Cluster {
                 at,
             } => {
                 let target = at.target()?;
-                let progress = Progress::waiting("waiting for the nodes and the metadata quorum");
+                let progress = ProgressLine::waiting("waiting for the nodes and the metadata quorum");
                 let upgrade = Upgrade::run(&target, to, dry_run)?;
                 drop(progress);
                 let refusal = upgrade

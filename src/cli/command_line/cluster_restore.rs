@@ -7,7 +7,7 @@ use millrace_broker::{
     config::units::{exact_time_text, time_text},
     tiering::{
         commands::api::{Command as Backup, Extent},
-        restore::api::{Action, Choice, Command, Coordinated, Report, State, Topic, Waiting},
+        restore::api::{Action, Choice, Command, Coordinated, Report, RestoreState, RestoredTopic, Waiting},
     },
 };
 use millrace_client::requests::{
@@ -18,7 +18,7 @@ use millrace_client::requests::{
 use super::{
     At, backup_check,
     place::past_time,
-    steps::{Attempt, Failure, Session},
+    steps::{Attempt, AttemptFailure, CommandSession},
 };
 use crate::output::{Output, or_dash, show, table};
 
@@ -97,7 +97,7 @@ impl Restore {
                 is_without_authorizer: self.without_authorizer,
             })
         };
-        let mut session = Session::new(&self.at, "reading the backup")?;
+        let mut session = CommandSession::new(&self.at, "reading the backup")?;
         session.repeat(|session| session.ask_each(&command(Action::Check)).map(|_: Vec<()>| Ok(())))?;
         let mut report: Report = session.step(&metadata(true))?;
         let can_check = session.knows(&Backup::Problems)?;
@@ -106,7 +106,7 @@ impl Restore {
             return Err(ClientError::Refused(reason.into()));
         }
         let mut notes = Vec::new();
-        if report.state == State::Planned {
+        if report.state == RestoreState::Planned {
             notes = match can_check {
                 true => check(&mut session, &report, choice)?,
                 false => vec!["These brokers cannot check whether the store has the objects.".into()],
@@ -117,7 +117,7 @@ impl Restore {
             }
         }
         report.origin.notes.extend(notes);
-        if report.state == State::Restoring {
+        if report.state == RestoreState::Restoring {
             if report.origin.groups > 0 {
                 let kept = session.repeat(|session| restore_groups(session, &command(Action::Groups)))?;
                 let note = |group| format!("Group {group} keeps the offsets that it has here.");
@@ -130,14 +130,14 @@ impl Restore {
                 }
                 Ok(waiting.map_or(Ok(()), Err))
             })?;
-            report.state = State::Restored;
+            report.state = RestoreState::Restored;
         }
         let take_over =
-            |session: &mut Session| Ok(session.ask::<Waiting>(&command(Action::TakeOver))?.map_or(Ok(()), Err));
+            |session: &mut CommandSession| Ok(session.ask::<Waiting>(&command(Action::TakeOver))?.map_or(Ok(()), Err));
         let taken_over = self.take_over.then(|| session.repeat(take_over));
         drop(session);
         match taken_over {
-            Some(Ok(())) => report.state = State::TakenOver,
+            Some(Ok(())) => report.state = RestoreState::TakenOver,
             Some(Err(error)) => {
                 // The restore itself is complete. The error matters more than a failure to print.
                 _ = terminal::write(io::stdout(), &show(self.output, &report, text));
@@ -151,7 +151,7 @@ impl Restore {
 
 /// Checks that the store has the objects of a planned restore. Returns notes on those that are given up.
 fn check(
-    session: &mut Session,
+    session: &mut CommandSession,
     Report { origin, .. }: &Report,
     mut choice: Choice,
 ) -> Result<Vec<String>, ClientError> {
@@ -162,19 +162,19 @@ fn check(
 }
 
 /// Returns the groups that keep offsets of their own.
-fn restore_groups(session: &mut Session, command: &Command) -> Attempt<BTreeSet<String>> {
+fn restore_groups(session: &mut CommandSession, command: &Command) -> Attempt<BTreeSet<String>> {
     session.progress.describe("restoring the offsets of groups");
     let all: Vec<Coordinated> = session.ask_each(command)?;
     let done: BTreeSet<_> = all.iter().flat_map(|broker| &broker.done).collect();
     if all.is_empty() || all.iter().any(|broker| broker.partitions > done.len()) {
         let reason = "some groups have no coordinator: `millrace cluster status` shows why";
-        return Err(Failure::Passing(ClientError::Refused(reason.into())));
+        return Err(AttemptFailure::Passing(ClientError::Refused(reason.into())));
     }
     Ok(Ok(all.into_iter().flat_map(|broker| broker.kept).collect()))
 }
 
 /// A row for each partition.
-pub(super) fn partitions_table(topics: &[Topic]) -> String {
+pub(super) fn partitions_table(topics: &[RestoredTopic]) -> String {
     let mut rows = Vec::new();
     for topic in topics {
         rows.extend(topic.partitions.iter().enumerate().map(|(index, partition)| {
@@ -195,7 +195,7 @@ pub(super) fn partitions_table(topics: &[Topic]) -> String {
 }
 
 fn text(Report { state, origin, topics }: &Report) -> String {
-    let verb = if *state == State::Planned {
+    let verb = if *state == RestoreState::Planned {
         "would restore"
     } else {
         "restored"
@@ -224,9 +224,11 @@ fn text(Report { state, origin, topics }: &Report) -> String {
     }
     _ = write!(text, "\n{}", partitions_table(topics));
     let ownership = match state {
-        State::Planned | State::Restoring => "Nothing was changed.",
-        State::Restored => "The old cluster's objects are only read. Once it is gone, repeat this with --take-over.",
-        State::TakenOver => "This cluster now deletes the old cluster's objects when it needs them no more.",
+        RestoreState::Planned | RestoreState::Restoring => "Nothing was changed.",
+        RestoreState::Restored => {
+            "The old cluster's objects are only read. Once it is gone, repeat this with --take-over."
+        }
+        RestoreState::TakenOver => "This cluster now deletes the old cluster's objects when it needs them no more.",
     };
     for note in origin.notes.iter().map(String::as_str).chain([ownership]) {
         _ = write!(text, "\n{}", escaped(note));

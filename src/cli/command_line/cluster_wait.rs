@@ -14,7 +14,7 @@ use super::At;
 use crate::{
     admin::replicas::in_sync::{self, NotInSync},
     output::{Output, report},
-    progress::Progress,
+    progress::ProgressLine,
 };
 
 /// Exit code if the cluster is not in sync in time, as that of `cluster status` for a degraded one.
@@ -81,7 +81,7 @@ impl Wait {
 
     /// Returns why the cluster is not in sync, if the time runs out.
     fn wait(&self, checks: &Receiver<Result<(), NotInSync>>, began: Instant) -> Result<Option<String>, ClientError> {
-        let progress = Progress::waiting("asking the nodes");
+        let progress = ProgressLine::waiting("asking the nodes");
         let (mut reason, mut told_at) = ("a node has not responded".to_owned(), began);
         while let Some(left) = self.timeout.checked_sub(began.elapsed())
             && let Ok(checked) = checks.recv_timeout(left)

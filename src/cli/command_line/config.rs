@@ -34,7 +34,7 @@ pub enum Config {
     /// Shows the settings of a topic, broker or group.
     Get {
         /// What the settings are of.
-        kind: Kind,
+        kind: ResourceKind,
         /// Name of the topic or group, id of the broker, or `default` for all brokers.
         name: String,
         /// Form of the output.
@@ -47,7 +47,7 @@ pub enum Config {
     /// Changes settings of a topic, broker or group, all or none of them.
     Set {
         /// What the settings are of.
-        kind: Kind,
+        kind: ResourceKind,
         /// Name of the topic or group, id of the broker, or `default` for all brokers.
         name: String,
         /// The settings with their values. Times and sizes may have units: retention.ms=7d,
@@ -64,7 +64,7 @@ pub enum Config {
     /// Shows the settings that differ between two topics, brokers or groups.
     Diff {
         /// What the settings are of.
-        kind: Kind,
+        kind: ResourceKind,
         /// Name of a topic or group, or id of a broker.
         name: String,
         /// Name of the other topic or group, or id of the other broker.
@@ -79,7 +79,7 @@ pub enum Config {
     /// Returns settings of a topic, broker or group to their defaults.
     Unset {
         /// What the settings are of.
-        kind: Kind,
+        kind: ResourceKind,
         /// Name of the topic or group, id of the broker, or `default` for all brokers.
         name: String,
         /// Names of the settings.
@@ -96,7 +96,7 @@ pub enum Config {
 
 /// What settings are of, with its number in Kafka's protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-pub enum Kind {
+pub enum ResourceKind {
     /// A topic.
     Topic = 2,
     /// A broker.
@@ -105,7 +105,7 @@ pub enum Kind {
     Group = 32,
 }
 
-impl Kind {
+impl ResourceKind {
     /// The [source](Setting::source) of values that are set on this resource.
     fn source(self) -> &'static str {
         match self {
@@ -273,7 +273,7 @@ impl Config {
                 let changes = without_units(settings)?.into_iter().map(change).collect();
                 let target = at.target()?;
                 let mut cluster = Cluster::connect(&target)?;
-                let letters = matches!(kind, Kind::Group).then(|| NamedLetters::of(&target, &name));
+                let letters = matches!(kind, ResourceKind::Group).then(|| NamedLetters::of(&target, &name));
                 let changed = alter(&mut cluster, kind, &name, changes)?;
                 if let Some(letters) = letters {
                     letters.warn_if_replaced(&target, &name);
@@ -295,7 +295,7 @@ impl Config {
             } => {
                 let target = at.target()?;
                 let mut cluster = Cluster::connect(&target)?;
-                let letters = matches!(kind, Kind::Group).then(|| NamedLetters::of(&target, &name));
+                let letters = matches!(kind, ResourceKind::Group).then(|| NamedLetters::of(&target, &name));
                 let changed = unset(&mut cluster, kind, &name, settings)?;
                 if let Some(letters) = letters {
                     letters.warn_if_replaced(&target, &name);
@@ -314,7 +314,12 @@ impl Config {
     }
 }
 
-fn unset(cluster: &mut Cluster, kind: Kind, name: &str, settings: Vec<String>) -> Result<Vec<Changed>, ClientError> {
+fn unset(
+    cluster: &mut Cluster,
+    kind: ResourceKind,
+    name: &str,
+    settings: Vec<String>,
+) -> Result<Vec<Changed>, ClientError> {
     let described = describe(cluster, kind, name)?;
     // Of the cluster's defaults, only those that are set are described.
     let is_known = |setting: &str| {
@@ -330,16 +335,16 @@ fn unset(cluster: &mut Cluster, kind: Kind, name: &str, settings: Vec<String>) -
 }
 
 /// Fails if the response about a topic, broker or group has an error code.
-fn check(kind: Kind, name: &str, code: i16, message: Option<&ByteString>) -> Result<(), ClientError> {
-    if kind == Kind::Topic && code == ResponseError::UnknownTopicOrPartition.code() {
+fn check(kind: ResourceKind, name: &str, code: i16, message: Option<&ByteString>) -> Result<(), ClientError> {
+    if kind == ResourceKind::Topic && code == ResponseError::UnknownTopicOrPartition.code() {
         return Err(ClientError::UnknownTopic(ByteString::from(name)));
     }
     ClientError::check_about(kind.subject(name), code, message)
 }
 
 /// The broker that knows the settings: each knows its own, and all know those of topics and groups.
-fn connection<'a>(cluster: &'a mut Cluster, kind: Kind, name: &str) -> Result<&'a mut Connection, ClientError> {
-    if kind != Kind::Broker || kind.is_cluster(name) {
+fn connection<'a>(cluster: &'a mut Cluster, kind: ResourceKind, name: &str) -> Result<&'a mut Connection, ClientError> {
+    if kind != ResourceKind::Broker || kind.is_cluster(name) {
         return Ok(cluster.any());
     }
     let id = name.parse();
@@ -352,7 +357,7 @@ fn connection<'a>(cluster: &'a mut Cluster, kind: Kind, name: &str) -> Result<&'
 /// What a broker reports of the settings of a topic, broker or group, in the order of their names.
 pub(super) fn entries(
     cluster: &mut Cluster,
-    kind: Kind,
+    kind: ResourceKind,
     name: &str,
 ) -> Result<Vec<DescribeConfigsResourceResult>, ClientError> {
     let resource = DescribeConfigsResource {
@@ -376,7 +381,7 @@ pub(super) fn entries(
 }
 
 /// All settings of a topic, broker or group.
-pub(super) fn describe(cluster: &mut Cluster, kind: Kind, name: &str) -> Result<Vec<Setting>, ClientError> {
+pub(super) fn describe(cluster: &mut Cluster, kind: ResourceKind, name: &str) -> Result<Vec<Setting>, ClientError> {
     let setting = |config: DescribeConfigsResourceResult| Setting {
         name: config.name.to_string(),
         readable: (config.value.as_ref()).and_then(|value| units::readable(&config.name, value)),
@@ -397,7 +402,7 @@ pub(super) fn describe(cluster: &mut Cluster, kind: Kind, name: &str) -> Result<
 
 pub(super) fn alter(
     cluster: &mut Cluster,
-    kind: Kind,
+    kind: ResourceKind,
     name: &str,
     changes: Vec<(String, i8, Option<ByteString>)>,
 ) -> Result<Vec<Changed>, ClientError> {

@@ -37,7 +37,7 @@ use crate::{
     admin::replicas::ids,
     admin_command,
     output::{Output, or_dash, report, show, table},
-    progress::Progress,
+    progress::ProgressLine,
 };
 
 /// How often a move is looked at, and for how long.
@@ -362,7 +362,7 @@ fn transfer(
     for result in answer.results.iter().flat_map(|t| &t.partitions) {
         ClientError::check_about(&format!("{name} on broker {node}"), result.error_code, None)?;
     }
-    let progress = Progress::waiting(&format!("moving {name} to core {to}"));
+    let progress = ProgressLine::waiting(&format!("moving {name} to core {to}"));
     let (until, kept) = (Instant::now() + PATIENCE, (topic.to_string(), partition as u32));
     loop {
         let dir = dir_of_core(cluster)?;

@@ -17,7 +17,7 @@ use crate::{
     admin::replicas::ids,
     admin_command,
     output::{Output, report},
-    progress::Progress,
+    progress::ProgressLine,
 };
 
 /// `millrace core …`
@@ -163,7 +163,7 @@ fn pin(cluster: &mut Cluster, topic: &str, cores: usize) -> Result<BTreeMap<i32,
 
 /// Waits until a node has this version of the metadata, and every replica is on a core that the pins permit.
 fn wait_until_cleared(cluster: &Cluster, node: i32, version: u64) -> Result<NodeCores, ClientError> {
-    let progress = Progress::waiting(&format!("waiting for node {node}"));
+    let progress = ProgressLine::waiting(&format!("waiting for node {node}"));
     let (mut least, mut since) = (usize::MAX, Instant::now());
     loop {
         // The node closes the connections that were on a core before it was reserved.

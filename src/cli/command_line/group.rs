@@ -38,9 +38,9 @@ use crate::output::{Output, or_dash, report, show, table};
 /// `millrace group …`
 #[derive(Subcommand)]
 pub enum GroupCommand {
-    /// The commands that [`Group`] has.
+    /// The commands that [`GeneralGroupCommand`] has.
     #[command(flatten)]
-    Basic(Group),
+    Basic(GeneralGroupCommand),
     /// Writes the jobs of a share group's dead letters to their topics again. Each run goes on where the last one
     /// ended.
     Resend(resend::Resend),
@@ -61,7 +61,7 @@ impl GroupCommand {
 
 /// The commands of [`GroupCommand`] that apply to groups of all types.
 #[derive(Subcommand)]
-pub enum Group {
+pub enum GeneralGroupCommand {
     /// Lists all groups. If those of a node are missing, it says so, and the exit code is 1.
     List {
         /// Form of the output.
@@ -160,8 +160,8 @@ struct Described {
     /// The assignor that its members share.
     assignor: String,
     /// `None` for a streams group that the cluster lists, but does not describe.
-    members: Option<Vec<Member>>,
-    partitions: Vec<Partition>,
+    members: Option<Vec<ShownMember>>,
+    partitions: Vec<GroupPartition>,
     /// Only a share group has these.
     #[serde(skip_serializing_if = "Option::is_none")]
     jobs: Option<Jobs>,
@@ -171,7 +171,7 @@ struct Described {
 }
 
 #[derive(Serialize)]
-struct Member {
+struct ShownMember {
     member: String,
     client_id: String,
     host: String,
@@ -180,7 +180,7 @@ struct Member {
     epoch: Option<i32>,
 }
 
-impl Member {
+impl ShownMember {
     fn new(member: &str, client_id: &str, host: &str) -> Self {
         Self {
             member: member.into(),
@@ -193,7 +193,7 @@ impl Member {
 
 /// A partition that is assigned or has a committed offset.
 #[derive(Serialize)]
-struct Partition {
+struct GroupPartition {
     topic: String,
     partition: i32,
     /// For a share group its start offset.
@@ -221,7 +221,7 @@ struct Position {
     error_code: i16,
 }
 
-impl Group {
+impl GeneralGroupCommand {
     /// Runs the command and returns what it prints.
     ///
     /// # Errors
@@ -320,7 +320,7 @@ fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, Clie
             assign(&mut assigned, &member.member_id, &topic, &partitions);
         }
     }
-    let members = (found.members.iter()).map(|m| Member::new(&m.member_id, &m.client_id, &m.client_host));
+    let members = (found.members.iter()).map(|m| ShownMember::new(&m.member_id, &m.client_id, &m.client_host));
     let positions = committed_positions(cluster, group)?;
     Ok(Described {
         group: group.to_string(),
@@ -368,7 +368,7 @@ fn partitions(
     positions: &ByPartition<Position>,
     mut members: Assigned,
     is_shared: bool,
-) -> Result<Vec<Partition>, ClientError> {
+) -> Result<Vec<GroupPartition>, ClientError> {
     for (topic, positions) in positions {
         let of_topic = members.entry(topic.clone()).or_default();
         positions.keys().for_each(|p| _ = of_topic.entry(*p).or_default());
@@ -405,7 +405,7 @@ fn partitions(
             let behind = log_end_offset
                 .zip(offset.or_else(|| starts.get(&partition).copied()))
                 .map(|(end, at)| lag::records(at, 0, end));
-            partitions.push(Partition {
+            partitions.push(GroupPartition {
                 topic: topic.to_string(),
                 partition,
                 committed_offset: offset,
@@ -438,12 +438,12 @@ impl Described {
         text.extend(self.streams.as_ref().map(streams::Application::to_text));
         let members = self.members.as_deref().unwrap_or_default();
         if !members.is_empty() {
-            let row = |m: &Member| [m.member.clone(), m.client_id.clone(), m.host.clone()];
+            let row = |m: &ShownMember| [m.member.clone(), m.client_id.clone(), m.host.clone()];
             let rows: Vec<_> = members.iter().map(row).collect();
             text += &format!("\n{}", table(["member", "client id", "host"], &rows));
         }
         if !self.partitions.is_empty() {
-            let row = |p: &Partition| {
+            let row = |p: &GroupPartition| {
                 [
                     p.topic.clone(),
                     p.partition.to_string(),

@@ -32,7 +32,7 @@ pub enum Quota {
         entity: Entity,
         /// The limits.
         #[command(flatten)]
-        limits: Limits,
+        limits: RateLimits,
         /// Form of the output.
         #[arg(long, value_enum, default_value_t)]
         output: Output,
@@ -81,7 +81,7 @@ pub struct Entity {
 /// What a client may do a second.
 #[derive(clap::Args)]
 #[group(required = true, multiple = true)]
-pub struct Limits {
+pub struct RateLimits {
     /// What it may produce a second, for example 10MiB.
     #[arg(long, value_name = "SIZE", value_parser = parse_rate)]
     produce: Option<ByteSize>,
@@ -99,7 +99,7 @@ pub struct Limits {
     connections: Option<u64>,
 }
 
-impl Limits {
+impl RateLimits {
     fn by_key(&self) -> [(QuotaKey, Option<f64>); QuotaKey::ALL.len()] {
         [
             (QuotaKey::ProducerByteRate, self.produce.map(|size| size.0 as f64)),

@@ -29,7 +29,7 @@ pub struct Schema {
 }
 
 #[derive(clap::Args)]
-struct Options {
+struct SchemaOptions {
     /// Form of the output.
     #[arg(long, value_enum, default_value_t)]
     output: Output,
@@ -45,7 +45,7 @@ enum Action {
         /// The subject, such as orders-value.
         subject: Option<String>,
         #[command(flatten)]
-        options: Options,
+        options: SchemaOptions,
     },
     /// Prints a schema.
     Show {
@@ -58,21 +58,21 @@ enum Action {
         #[arg(long, conflicts_with = "subject")]
         id: Option<u32>,
         #[command(flatten)]
-        options: Options,
+        options: SchemaOptions,
     },
     /// Adds the schema in a file to a subject, unless the subject has it.
     Register {
         #[command(flatten)]
         proposal: Proposal,
         #[command(flatten)]
-        options: Options,
+        options: SchemaOptions,
     },
     /// Says whether the schema in a file is compatible with a subject. The exit code is 3 if it is not.
     Check {
         #[command(flatten)]
         proposal: Proposal,
         #[command(flatten)]
-        options: Options,
+        options: SchemaOptions,
     },
     /// Shows what has changed between two versions, and whether they can read each other's data.
     Compare {
@@ -83,7 +83,7 @@ enum Action {
         /// The newer version [default: the latest].
         new: Option<u32>,
         #[command(flatten)]
-        options: Options,
+        options: SchemaOptions,
     },
 }
 
@@ -165,7 +165,7 @@ impl Schema {
     }
 }
 
-impl Options {
+impl SchemaOptions {
     fn connect(&self) -> Result<Connection, ClientError> {
         Connection::to_any(&self.at.target()?)
     }
@@ -184,7 +184,7 @@ fn ask<T: DeserializeOwned>(connection: &mut Connection, request: &ApiRequest) -
     serde_json::from_str(&response.body).map_err(unreadable)
 }
 
-fn list(options: &Options, subject: Option<&str>) -> Result<String, ClientError> {
+fn list(options: &SchemaOptions, subject: Option<&str>) -> Result<String, ClientError> {
     let mut connection = options.connect()?;
     let mut versions: Vec<Version> = Vec::new();
     if let Some(subject) = subject {
@@ -215,7 +215,7 @@ fn list(options: &Options, subject: Option<&str>) -> Result<String, ClientError>
     Ok(report(options.output, &versions, text))
 }
 
-fn show(options: &Options, target: &str) -> Result<String, ClientError> {
+fn show(options: &SchemaOptions, target: &str) -> Result<String, ClientError> {
     let query = if options.output == Output::Text {
         "?format=indented"
     } else {
@@ -231,7 +231,7 @@ fn show(options: &Options, target: &str) -> Result<String, ClientError> {
     Ok(report(options.output, &shown, text))
 }
 
-fn check(options: &Options, proposal: &Proposal) -> Result<(String, u8), ClientError> {
+fn check(options: &SchemaOptions, proposal: &Proposal) -> Result<(String, u8), ClientError> {
     let request = proposal.request("/compatibility/subjects")?;
     let mut connection = options.connect()?;
     let mut verdict: Verdict = ask(&mut connection, &request)?;
@@ -251,7 +251,7 @@ fn check(options: &Options, proposal: &Proposal) -> Result<(String, u8), ClientE
     Ok((report(options.output, &verdict, text), exit_code))
 }
 
-fn compare(options: &Options, subject: &str, old: Option<u32>, new: Option<u32>) -> Result<String, ClientError> {
+fn compare(options: &SchemaOptions, subject: &str, old: Option<u32>, new: Option<u32>) -> Result<String, ClientError> {
     let request = ApiRequest::changes(subject, new, old);
     let changes: Changes = ask(&mut options.connect()?, &request)?;
     let new = changes.version;

@@ -78,7 +78,7 @@ pub enum SetAside {
 }
 
 #[derive(Serialize)]
-struct Entry {
+struct SetAsideOnNode {
     node: i32,
     #[serde(flatten)]
     listed: Listed,
@@ -177,7 +177,7 @@ fn connect(target: &Target, node: i32) -> Result<Connection, ClientError> {
 }
 
 /// A node's entries with these paths, or all if none is named.
-fn choose(connection: &mut Connection, node: i32, paths: &[String]) -> Result<Vec<Entry>, ClientError> {
+fn choose(connection: &mut Connection, node: i32, paths: &[String]) -> Result<Vec<SetAsideOnNode>, ClientError> {
     let mut all: Vec<Listed> = Vec::new();
     loop {
         let after = all.last().map(|last| last.path.clone()).unwrap_or_default();
@@ -194,7 +194,7 @@ fn choose(connection: &mut Connection, node: i32, paths: &[String]) -> Result<Ve
         )));
     }
     all.retain(|entry| paths.is_empty() || paths.contains(&entry.path));
-    Ok(all.into_iter().map(|listed| Entry { node, listed }).collect())
+    Ok(all.into_iter().map(|listed| SetAsideOnNode { node, listed }).collect())
 }
 
 fn list(target: &Target, output: Output) -> Result<String, ClientError> {
@@ -211,11 +211,11 @@ fn list(target: &Target, output: Output) -> Result<String, ClientError> {
     brokers::complete(show(output, &entries, |entries| text(entries)), "entries", &missing)
 }
 
-fn text(entries: &[Entry]) -> String {
+fn text(entries: &[SetAsideOnNode]) -> String {
     if entries.is_empty() {
         return "no entries\n".into();
     }
-    let rows = entries.iter().map(|Entry { node, listed }| {
+    let rows = entries.iter().map(|SetAsideOnNode { node, listed }| {
         [
             node.to_string(),
             format!("{}-{}", listed.topic, listed.partition),
@@ -228,7 +228,7 @@ fn text(entries: &[Entry]) -> String {
 }
 
 /// Keeps the entries that are in their partitions again, and says why each other one stays.
-fn only_retried(target: &Target, node: i32, entries: Vec<Entry>) -> Result<Vec<Entry>, ClientError> {
+fn only_retried(target: &Target, node: i32, entries: Vec<SetAsideOnNode>) -> Result<Vec<SetAsideOnNode>, ClientError> {
     let mut retried = Vec::new();
     for entry in entries {
         // A request that has failed may leave its response on the connection.

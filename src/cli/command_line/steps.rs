@@ -11,7 +11,7 @@ use millrace_client::requests::{ClientError, terminal::escaped};
 use serde::de::DeserializeOwned;
 
 use super::At;
-use crate::{admin_command, progress::Progress};
+use crate::{admin_command, progress::ProgressLine};
 
 /// First and longest time between two attempts.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
@@ -19,13 +19,13 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from
 const TELL_EVERY: Duration = Duration::from_secs(30);
 
 /// Why an attempt has failed.
-pub(super) enum Failure {
+pub(super) enum AttemptFailure {
     /// The next one may succeed.
     Passing(ClientError),
     Lasting(ClientError),
 }
 
-impl From<ClientError> for Failure {
+impl From<ClientError> for AttemptFailure {
     fn from(error: ClientError) -> Self {
         match error.passes() {
             true => Self::Passing(error),
@@ -34,7 +34,7 @@ impl From<ClientError> for Failure {
     }
 }
 
-impl From<CommandFailure> for Failure {
+impl From<CommandFailure> for AttemptFailure {
     fn from(refusal: CommandFailure) -> Self {
         let error = ClientError::Refused(escaped(&refusal.reason).into_owned());
         match refusal.is_passing {
@@ -45,19 +45,19 @@ impl From<CommandFailure> for Failure {
 }
 
 /// The inner error is work of the brokers that is still going on.
-pub(super) type Attempt<T> = Result<Result<T, String>, Failure>;
+pub(super) type Attempt<T> = Result<Result<T, String>, AttemptFailure>;
 
-pub(super) struct Session {
+pub(super) struct CommandSession {
     cluster: Cluster,
-    pub progress: Progress,
+    pub progress: ProgressLine,
 }
 
-impl Session {
+impl CommandSession {
     /// `what` is shown while the command waits.
     pub(super) fn new(at: &At, what: &str) -> Result<Self, ClientError> {
         Ok(Self {
             cluster: Cluster::connect(&at.target()?)?,
-            progress: Progress::waiting(what),
+            progress: ProgressLine::waiting(what),
         })
     }
 
@@ -76,10 +76,12 @@ impl Session {
                     failing_since = None;
                     escaped(&work).into_owned()
                 }
-                Err(Failure::Passing(error)) if failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {
+                Err(AttemptFailure::Passing(error))
+                    if failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE =>
+                {
                     error.to_string()
                 }
-                Err(Failure::Passing(error) | Failure::Lasting(error)) => return Err(error),
+                Err(AttemptFailure::Passing(error) | AttemptFailure::Lasting(error)) => return Err(error),
             };
             self.progress.describe(&reason);
             if told_at.elapsed() >= TELL_EVERY {
@@ -97,11 +99,11 @@ impl Session {
     }
 
     /// Sends a step to any broker once.
-    pub(super) fn ask<T: DeserializeOwned>(&mut self, command: &impl Arguments) -> Result<T, Failure> {
+    pub(super) fn ask<T: DeserializeOwned>(&mut self, command: &impl Arguments) -> Result<T, AttemptFailure> {
         Ok(admin_command::send(self.cluster.any(), command)??)
     }
 
-    pub(super) fn ask_each<T: DeserializeOwned>(&mut self, command: &impl Arguments) -> Result<Vec<T>, Failure> {
+    pub(super) fn ask_each<T: DeserializeOwned>(&mut self, command: &impl Arguments) -> Result<Vec<T>, AttemptFailure> {
         let ask = |id| Ok(admin_command::send(&mut self.cluster.open(id)?, command)??);
         self.cluster.brokers().into_iter().map(ask).collect()
     }

@@ -21,7 +21,7 @@ use crate::{
     admin::status::Status,
     exposure,
     output::{Output, report},
-    progress::Progress,
+    progress::ProgressLine,
     settings::node_id_of,
     tune,
 };
@@ -88,7 +88,7 @@ impl SupportBundle {
     /// The file cannot be written.
     pub fn run(self, settings: &StaticSettings) -> io::Result<String> {
         let target = self.at.target();
-        let progress = Progress::waiting("examining this host");
+        let progress = ProgressLine::waiting("examining this host");
         let mut bundle = Bundle::default();
         let ok = Ok::<_, io::Error>;
         bundle.add("version", ok(env!("CARGO_PKG_VERSION").to_owned()));

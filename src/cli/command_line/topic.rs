@@ -34,7 +34,7 @@ pub(super) use self::delete::delete;
 use self::{tiering::Tiering, trim::Mode};
 use super::{
     At,
-    config::{self, Kind},
+    config::{self, ResourceKind},
     name_and_value,
     partitions::tell_of_missing_offsets,
     place::place,
@@ -51,7 +51,7 @@ const TIMEOUT_MS: i32 = 30_000;
 
 /// `millrace topic …`
 #[derive(Subcommand)]
-pub enum Topic {
+pub enum TopicCommands {
     /// Creates a topic.
     Create {
         /// Name of the topic.
@@ -195,7 +195,7 @@ struct Listed {
 #[derive(Serialize)]
 struct Described {
     name: String,
-    partitions: Vec<Partition>,
+    partitions: Vec<ShownPartition>,
     /// Settings that differ from the default.
     settings: BTreeMap<String, Option<String>>,
     /// `None` if the broker has no such setting.
@@ -228,7 +228,7 @@ impl Promise {
 }
 
 #[derive(Serialize)]
-struct Partition {
+struct ShownPartition {
     partition: i32,
     /// `None` if it is offline; then there are no offsets, either.
     leader: Option<i32>,
@@ -238,7 +238,7 @@ struct Partition {
     end_offset: Option<i64>,
 }
 
-impl Topic {
+impl TopicCommands {
     /// Runs the command and returns what it prints.
     ///
     /// # Errors
@@ -447,7 +447,7 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
     let mut attempts = Attempts::new(offsets::ELECTION);
     let starts = offsets::list(cluster, &topic, &numbers, EARLIEST, &mut attempts)?;
     let ends = offsets::list(cluster, &topic, &numbers, LATEST, &mut attempts)?;
-    let settings = config::describe(cluster, Kind::Topic, name)?;
+    let settings = config::describe(cluster, ResourceKind::Topic, name)?;
     // The table shows which partitions have no leader at all.
     let led = partitions.iter().filter(|p| p.leader_id >= 0);
     tell_of_missing_offsets(led.filter(|p| !ends.contains_key(&p.partition_index)).count());
@@ -464,7 +464,7 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
     let backup = (tiering.is_none() && may_have_backup)
         .then(uploads)
         .filter(Tiering::has_uploads);
-    let partition = partitions.into_iter().map(|p| Partition {
+    let partition = partitions.into_iter().map(|p| ShownPartition {
         partition: p.partition_index,
         leader: (p.leader_id >= 0).then_some(p.leader_id),
         replicas: p.replica_nodes,
@@ -486,7 +486,7 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
 
 impl Described {
     fn to_text(&self) -> String {
-        let row = |p: &Partition| {
+        let row = |p: &ShownPartition| {
             [
                 p.partition.to_string(),
                 or_dash(p.leader),

@@ -21,7 +21,7 @@ use super::{
     cluster_restore::{argument, partitions_table},
     group::seek,
     place::past_time,
-    steps::Session,
+    steps::CommandSession,
 };
 use crate::output::{Output, show};
 
@@ -100,8 +100,8 @@ impl TopicRestore {
             new_name: new_name.into(),
             step,
         };
-        let mut session = Session::new(&self.at, "looking for the restore point")?;
-        let find = |session: &mut Session, at_ms| {
+        let mut session = CommandSession::new(&self.at, "looking for the restore point")?;
+        let find = |session: &mut CommandSession, at_ms| {
             let mut before = None;
             loop {
                 match session.step(&command(TopicStep::Find { at_ms, before }))? {
@@ -117,7 +117,7 @@ impl TopicRestore {
         let mut found = find(&mut session, at_ms)?;
         let point = found.origin.point.id;
         if !found.exists {
-            let call = |session: &mut Session, from| session.step(&command(TopicStep::Check { point, from }));
+            let call = |session: &mut CommandSession, from| session.step(&command(TopicStep::Check { point, from }));
             let damage = backup_check::check(&mut session, call)?.damage;
             found.notes.extend(backup_check::accept(&damage, self.skip_damaged)?);
         }

@@ -114,11 +114,11 @@ struct Described {
     timeout_ms: i32,
     /// When its latest transaction began, ms since 1970.
     start_timestamp: Option<i64>,
-    partitions: Vec<Partition>,
+    partitions: Vec<TransactionPartition>,
 }
 
 #[derive(Serialize, PartialEq, Eq, PartialOrd, Ord)]
-struct Partition {
+struct TransactionPartition {
     topic: String,
     partition: i32,
 }
@@ -282,12 +282,12 @@ fn known(timestamp: i64) -> Option<i64> {
 impl From<TransactionState> for Described {
     fn from(state: TransactionState) -> Self {
         let partitions = state.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|partition| Partition {
+            topic.partitions.iter().map(|partition| TransactionPartition {
                 topic: topic.topic.to_string(),
                 partition: *partition,
             })
         });
-        let mut partitions: Vec<Partition> = partitions.collect();
+        let mut partitions: Vec<TransactionPartition> = partitions.collect();
         partitions.sort();
         Self {
             transactional_id: state.transactional_id.to_string(),
@@ -315,7 +315,7 @@ impl Described {
             text += &format!("its latest transaction began at {}\n", time_text(start));
         }
         if !self.partitions.is_empty() {
-            let row = |p: &Partition| [p.topic.clone(), p.partition.to_string()];
+            let row = |p: &TransactionPartition| [p.topic.clone(), p.partition.to_string()];
             let rows: Vec<_> = self.partitions.iter().map(row).collect();
             text += &format!("\n{}", table(["topic", "partition"], &rows));
         }

@@ -9,9 +9,9 @@ use millrace_client::requests::{tell, terminal::escaped};
 const TICK: Duration = Duration::from_millis(200);
 
 /// A line that shows progress. It is cleared when this is dropped, also after an error.
-pub struct Progress(ProgressBar);
+pub struct ProgressLine(ProgressBar);
 
-impl Progress {
+impl ProgressLine {
     /// For work of unknown length.
     pub fn waiting(what: &str) -> Self {
         Self::new(ProgressBar::no_length(), "{spinner} {elapsed} {wide_msg}", what)
@@ -54,7 +54,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressLine {
     fn drop(&mut self) {
         self.0.finish_and_clear();
     }

@@ -6,7 +6,7 @@ use std::{
 };
 
 use indicatif::HumanCount;
-use millrace_cli_common::progress::Progress;
+use millrace_cli_common::progress::ProgressLine;
 
 /// Work that takes less time shows nothing.
 const DELAY: Duration = Duration::from_secs(1);
@@ -15,7 +15,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 
 /// Shows progress on standard error if that is a terminal, and clears it when dropped.
 pub(crate) struct Meter {
-    progress: Option<Progress>,
+    progress: Option<ProgressLine>,
     total: Option<u64>,
     /// `None` if nothing is shown.
     due_at: Option<Instant>,
@@ -43,7 +43,7 @@ impl Meter {
             line += &format!(", {:.0}%", 100.0 * done.min(total) as f64 / total as f64);
         }
         self.progress
-            .get_or_insert_with(|| Progress::waiting(""))
+            .get_or_insert_with(|| ProgressLine::waiting(""))
             .describe(&line);
         self.due_at = Some(Instant::now() + INTERVAL);
     }

@@ -15,7 +15,7 @@ use millrace_broker::config::ConfigError;
 use rustix::{fs::Access, io::Errno};
 use serde::Serialize;
 
-use super::{finding::Change, tree::Tree};
+use super::{finding::HostChange, tree::Tree};
 
 /// Where the former values are saved.
 pub(super) const SAVED: &str = "/run/millrace-tune/former-values";
@@ -69,7 +69,7 @@ pub enum TuneError {
 
 /// A value that was written, or would be.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
-pub(super) struct Written {
+pub(super) struct WrittenValue {
     pub(super) path: String,
     pub(super) from: Option<String>,
     pub(super) to: String,
@@ -77,7 +77,7 @@ pub(super) struct Written {
     pub(super) error: Option<String>,
 }
 
-impl Written {
+impl WrittenValue {
     /// The same as a command of the shell.
     pub(super) fn command(&self, tree: &Tree) -> String {
         let quoted = |text: &str| {
@@ -96,8 +96,8 @@ impl Written {
 type Saved = Vec<(String, String)>;
 
 /// What writing these changes would do.
-pub(super) fn plan(changes: &[Change]) -> Vec<Written> {
-    let written = changes.iter().map(|change| Written {
+pub(super) fn plan(changes: &[HostChange]) -> Vec<WrittenValue> {
+    let written = changes.iter().map(|change| WrittenValue {
         path: change.former.path.clone(),
         from: Some(change.former.chosen().to_owned()),
         to: change.to.clone(),
@@ -108,7 +108,7 @@ pub(super) fn plan(changes: &[Change]) -> Vec<Written> {
 
 /// Saves the former values below `tree` in the file `saved`, then writes the changes. One that the
 /// kernel refuses does not keep the others from being written.
-pub(super) fn apply(tree: &Tree, saved: &Path, changes: &[Change]) -> Result<Vec<Written>, TuneError> {
+pub(super) fn apply(tree: &Tree, saved: &Path, changes: &[HostChange]) -> Result<Vec<WrittenValue>, TuneError> {
     if changes.is_empty() {
         return Ok(Vec::new());
     }
@@ -135,8 +135,8 @@ pub(super) fn apply(tree: &Tree, saved: &Path, changes: &[Change]) -> Result<Vec
 }
 
 /// What undoing would write.
-pub(super) fn plan_undo(tree: &Tree, saved: &Path) -> Result<Vec<Written>, TuneError> {
-    let former = load(saved)?.into_iter().map(|(path, to)| Written {
+pub(super) fn plan_undo(tree: &Tree, saved: &Path) -> Result<Vec<WrittenValue>, TuneError> {
+    let former = load(saved)?.into_iter().map(|(path, to)| WrittenValue {
         from: tree.read(&path).map(|value| value.chosen().to_owned()),
         path,
         to,
@@ -147,7 +147,7 @@ pub(super) fn plan_undo(tree: &Tree, saved: &Path) -> Result<Vec<Written>, TuneE
 
 /// Writes the former values, in the order in which they were saved: a scheduler replaces the length
 /// of its queue. Their file is removed once all of them are back.
-pub(super) fn undo(tree: &Tree, saved: &Path) -> Result<Vec<Written>, TuneError> {
+pub(super) fn undo(tree: &Tree, saved: &Path) -> Result<Vec<WrittenValue>, TuneError> {
     let mut written = plan_undo(tree, saved)?;
     if written.is_empty() {
         return Ok(written);

@@ -10,15 +10,15 @@ use millrace_cli_common::properties::name_and_value;
 use serde::Serialize;
 
 use super::{
-    apply::{self, SAVED, TuneError, Written},
+    apply::{self, SAVED, TuneError, WrittenValue},
     checks, cores,
     facts::{Broker, Facts},
-    finding::{Change, Finding, State},
+    finding::{Finding, FindingState, HostChange},
     tree::Tree,
 };
 use crate::{
     output::{Output, show},
-    progress::Progress,
+    progress::ProgressLine,
     settings::surroundings_of,
 };
 
@@ -124,7 +124,7 @@ struct Checked {
 #[derive(Serialize)]
 struct Changed<'a> {
     dry_run: bool,
-    changes: &'a [Written],
+    changes: &'a [WrittenValue],
 }
 
 impl Tune {
@@ -141,7 +141,7 @@ impl Tune {
             Self::Apply { host, shards, writes } => {
                 let tree = Tree::new(&host.root);
                 let findings = check(&tree, &host.broker(shards.cores)?)?.findings;
-                let changes: Vec<Change> = findings.into_iter().flat_map(|f| f.changes).collect();
+                let changes: Vec<HostChange> = findings.into_iter().flat_map(|f| f.changes).collect();
                 let written = match writes.dry_run {
                     true => apply::plan(&changes),
                     false => apply::apply(&tree, &tree.place(absolute(&writes.saved)), &changes)?,
@@ -159,7 +159,7 @@ impl Tune {
             }
             Self::Cores { host } => {
                 let broker = host.broker(None)?;
-                let _progress = Progress::waiting("measuring wake-ups and durable writes on each core");
+                let _progress = ProgressLine::waiting("measuring wake-ups and durable writes on each core");
                 let proposal = cores::measure(&Tree::new(&host.root), &broker)?;
                 Ok((show(host.output, &proposal, ToString::to_string), ExitCode::SUCCESS))
             }
@@ -187,7 +187,7 @@ fn check(tree: &Tree, broker: &Broker) -> Result<Checked, ConfigError> {
     let findings = checks::examine(&Facts::read(tree, broker)?);
     let as_wanted = findings
         .iter()
-        .all(|f| matches!(f.state, State::AsWanted | State::Hardware));
+        .all(|f| matches!(f.state, FindingState::AsWanted | FindingState::Hardware));
     Ok(Checked { as_wanted, findings })
 }
 
@@ -201,7 +201,7 @@ pub(crate) fn check_host_of(settings: &StaticSettings, data_dir: &Path) -> Resul
 }
 
 impl Writes {
-    fn report(&self, host: &Host, tree: &Tree, written: &[Written]) -> (String, ExitCode) {
+    fn report(&self, host: &Host, tree: &Tree, written: &[WrittenValue]) -> (String, ExitCode) {
         let changed = Changed {
             dry_run: self.dry_run,
             changes: written,
@@ -226,7 +226,7 @@ fn absolute(path: &Path) -> PathBuf {
 fn text_of(Checked { findings, .. }: &Checked) -> String {
     let count = |state| findings.iter().filter(|f| f.state == state).count();
     let mut text: String = findings.iter().map(ToString::to_string).collect();
-    text += &match (count(State::Apply), count(State::ByHand)) {
+    text += &match (count(FindingState::Apply), count(FindingState::ByHand)) {
         (0, 0) => "everything is as wanted\n".into(),
         (changes, by_hand) => {
             format!("not as wanted: {changes} that `millrace tune apply` changes, {by_hand} to be changed by hand\n")
@@ -236,8 +236,8 @@ fn text_of(Checked { findings, .. }: &Checked) -> String {
 }
 
 /// What was done, as a line.
-fn line(value: &Written) -> String {
-    let Written { path, from, to, error } = value;
+fn line(value: &WrittenValue) -> String {
+    let WrittenValue { path, from, to, error } = value;
     let from = from.as_deref().unwrap_or("gone");
     match error {
         None => format!("{path}: {from} → {to}\n"),

@@ -20,7 +20,7 @@ pub(super) struct Check {
 /// Whether something is as wanted, and who can change it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum State {
+pub(super) enum FindingState {
     /// Nothing to do.
     AsWanted,
     /// Other hardware would be faster. Nothing to do on this host.
@@ -33,7 +33,7 @@ pub(super) enum State {
 
 /// A value to write.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Change {
+pub(super) struct HostChange {
     pub(super) former: Value,
     pub(super) to: String,
     /// A value that the kernel replaces when this one is written.
@@ -45,7 +45,7 @@ pub(super) struct Change {
 pub(super) struct Finding {
     #[serde(flatten)]
     pub(super) check: Check,
-    pub(super) state: State,
+    pub(super) state: FindingState,
     /// The device, if there can be several.
     pub(super) device: Option<String>,
     /// Where the present value is read.
@@ -56,7 +56,7 @@ pub(super) struct Finding {
     pub(super) remedy: Option<String>,
     /// What `millrace tune apply` writes.
     #[serde(skip)]
-    pub(super) changes: Vec<Change>,
+    pub(super) changes: Vec<HostChange>,
 }
 
 impl Check {
@@ -69,7 +69,7 @@ impl Check {
     ) -> Finding {
         Finding {
             check: self,
-            state: State::AsWanted,
+            state: FindingState::AsWanted,
             device: None,
             path: path.into(),
             present: present.into(),
@@ -88,27 +88,27 @@ impl Finding {
 
     /// To be changed by writing `to` to these files; as wanted if there are none.
     pub(super) fn change<'a>(mut self, files: impl IntoIterator<Item = &'a Value>, to: &str) -> Self {
-        self.changes.extend(files.into_iter().map(|former| Change {
+        self.changes.extend(files.into_iter().map(|former| HostChange {
             former: former.clone(),
             to: to.to_owned(),
             replaces: None,
         }));
         if !self.changes.is_empty() {
-            self.state = State::Apply;
+            self.state = FindingState::Apply;
         }
         self
     }
 
     /// To be changed by an administrator.
     pub(super) fn by_hand(mut self, remedy: impl Into<String>) -> Self {
-        self.state = State::ByHand;
+        self.state = FindingState::ByHand;
         self.remedy = Some(remedy.into());
         self
     }
 
     /// A property of the hardware.
     pub(super) fn hardware(mut self, remedy: impl Into<String>) -> Self {
-        self.state = State::Hardware;
+        self.state = FindingState::Hardware;
         self.remedy = Some(remedy.into());
         self
     }
@@ -117,10 +117,10 @@ impl Finding {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mark = match self.state {
-            State::AsWanted => "ok",
-            State::Hardware => "note",
-            State::Apply => "apply",
-            State::ByHand => "hand",
+            FindingState::AsWanted => "ok",
+            FindingState::Hardware => "note",
+            FindingState::Apply => "apply",
+            FindingState::ByHand => "hand",
         };
         let Check { check, why, notes } = self.check;
         let device = self.device.as_ref().map(|d| format!(" of {d}")).unwrap_or_default();

@@ -26,9 +26,9 @@ use super::{
     copier::Copier,
     cores::NodeCores,
     group_copies::GroupCopy,
-    history::{History, NodeHistory},
+    history::{NodeHistory, RecordedHistory},
     http::{
-        reply::{Failure, Reply},
+        reply::{Reply, RequestFailure},
         unread::Unread,
     },
     nodes::Gathered,
@@ -77,8 +77,8 @@ pub(crate) struct Console {
     pub(super) groups: Recent<(), Coordinated<GroupCopy>>,
     pub(super) group: Recent<(NodeId, String), Coordinated<GroupCopy>>,
     pub(super) transactions: Recent<(), Coordinated<TransactionCopy>>,
-    pub(super) mirrors: Recent<(), Result<Vec<Status>, Failure>>,
-    pub(super) history: History,
+    pub(super) mirrors: Recent<(), Result<Vec<Status>, RequestFailure>>,
+    pub(super) history: RecordedHistory,
     pub(super) histories: Recent<(), Gathered<NodeHistory>>,
     pub(super) summaries: Recent<Question, Gathered<Partial<NodeSummary>>>,
     pub(super) cores: Recent<(Question, Option<NodeId>), Gathered<NodeCores>>,
@@ -109,7 +109,7 @@ impl Console {
             group: Recent::default(),
             transactions: Recent::default(),
             mirrors: Recent::default(),
-            history: History::default(),
+            history: RecordedHistory::default(),
             histories: Recent::default(),
             summaries: Recent::default(),
             cores: Recent::default(),
@@ -119,7 +119,7 @@ impl Console {
     }
 
     /// The latest metadata.
-    pub(super) async fn view(&self) -> Result<Arc<View>, Failure> {
+    pub(super) async fn view(&self) -> Result<Arc<View>, RequestFailure> {
         Ok(self
             .monitor
             .ask(|service| async move { service.context.view() })
@@ -127,23 +127,23 @@ impl Console {
     }
 
     /// The built-in schema registry of this node.
-    pub(crate) async fn registry(&self) -> Result<&Mailbox, Failure> {
+    pub(crate) async fn registry(&self) -> Result<&Mailbox, RequestFailure> {
         if let Some(mailbox) = self.registry.get() {
             return Ok(mailbox);
         }
         if !self.lookups.has_built_in() {
-            return Err(Failure::not_found(MailboxError::Off));
+            return Err(RequestFailure::not_found(MailboxError::Off));
         }
         let find = |service: Rc<Service>| async move { service.schemas.mailbox(&service.context.settings()).cloned() };
-        let mailbox = self.on_shard(0, find).await?.map_err(Failure::unavailable)?;
+        let mailbox = self.on_shard(0, find).await?.map_err(RequestFailure::unavailable)?;
         Ok(self.registry.get_or_init(|| mailbox))
     }
 
     /// Takes some of the console's memory.
-    pub(super) async fn reserve(&self, bytes: u64) -> Result<Permit, Failure> {
+    pub(super) async fn reserve(&self, bytes: u64) -> Result<Permit, RequestFailure> {
         let (me, limit) = (self.me.0, self.memory.usage().limit);
         if bytes > limit {
-            return Err(Failure::unavailable(format!(
+            return Err(RequestFailure::unavailable(format!(
                 "this takes {} MiB, and the console of node {me} may use {} MiB: raise the setting memory",
                 bytes.div_ceil(1 << 20),
                 limit >> 20
@@ -159,8 +159,8 @@ impl Console {
         self.unread.admit(response, limit).ok_or_else(|| self.busy())
     }
 
-    fn busy(&self) -> Failure {
-        Failure::unavailable(format!(
+    fn busy(&self) -> RequestFailure {
+        RequestFailure::unavailable(format!(
             "the console of node {} is busy: try again in a moment",
             self.me.0
         ))
@@ -168,7 +168,12 @@ impl Console {
 
     /// Runs work on a shard at background priority. The work runs to its end even if the shard takes
     /// longer than `patience`, and should yield every 100 µs.
-    pub(super) async fn on_shard_within<T, F, W>(&self, shard: usize, patience: Duration, work: W) -> Result<T, Failure>
+    pub(super) async fn on_shard_within<T, F, W>(
+        &self,
+        shard: usize,
+        patience: Duration,
+        work: W,
+    ) -> Result<T, RequestFailure>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,
@@ -180,7 +185,7 @@ impl Console {
         let in_background = |service| millrace_runtime::spawn_background(async move { work(service).await });
         match tokio::time::timeout(patience, self.monitor.services.call_elsewhere(shard, in_background)).await {
             Ok(result) => Ok(result.map_err(Unavailable::from)?),
-            Err(_) => Err(Failure::unavailable(format!(
+            Err(_) => Err(RequestFailure::unavailable(format!(
                 "core {shard} of node {} has not responded in {} s",
                 self.me.0,
                 patience.as_secs_f64()
@@ -189,7 +194,7 @@ impl Console {
     }
 
     /// As [`on_shard_within`](Self::on_shard_within), for work that takes a moment.
-    pub(super) async fn on_shard<T, F, W>(&self, shard: usize, work: W) -> Result<T, Failure>
+    pub(super) async fn on_shard<T, F, W>(&self, shard: usize, work: W) -> Result<T, RequestFailure>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,

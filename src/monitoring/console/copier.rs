@@ -12,12 +12,12 @@ use tokio::sync::Mutex;
 
 use super::{
     context::Console,
-    http::reply::{Failure, Reply},
+    http::reply::{Reply, RequestFailure},
     recent::Recent,
 };
 
 /// An encoded response with its memory.
-pub(super) type Answer = Result<(Bytes, Permit), Failure>;
+pub(super) type Answer = Result<(Bytes, Permit), RequestFailure>;
 
 /// Makes the copies of one kind: groups, or transactional ids.
 pub(super) struct Copier {
@@ -43,14 +43,14 @@ impl Copier {
     }
 
     /// As [`Console::on_shard`], but fails at once while the shard works on an earlier copy.
-    pub(super) async fn on_shard<T, F, W>(&self, console: &Console, shard: usize, copy: W) -> Result<T, Failure>
+    pub(super) async fn on_shard<T, F, W>(&self, console: &Console, shard: usize, copy: W) -> Result<T, RequestFailure>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,
         W: FnOnce(Rc<Service>) -> F + Send + 'static,
     {
         let Ok(turn) = Arc::clone(&self.turns[shard]).try_lock_owned() else {
-            return Err(Failure::unavailable(format!(
+            return Err(RequestFailure::unavailable(format!(
                 "core {shard} of node {} has not responded in time to an earlier request",
                 console.me.0
             )));

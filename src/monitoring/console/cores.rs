@@ -13,13 +13,13 @@ use super::{
     context::Console,
     http::{
         query::Query,
-        reply::{Failure, Reply, json},
+        reply::{Reply, RequestFailure, json},
     },
     load::{self, Interval, Sample},
     nodes::Unanswered,
     overview::Process,
     questions::Question,
-    replicas::{self, Log, Replica},
+    replicas::{self, Replica, ReplicaLog},
     state::{Shares, shares},
     viewer::Viewer,
 };
@@ -37,7 +37,7 @@ pub(super) struct NodeCores {
     process: Process,
     /// None for a core that has not responded.
     cores: Vec<Option<Core>>,
-    partitions: Vec<Partition>,
+    partitions: Vec<CoreReplica>,
     partitions_left_out: usize,
     requests: Vec<Requests>,
     shares: Shares,
@@ -67,7 +67,7 @@ struct Core {
 
 /// A replica on the node.
 #[derive(Serialize, Deserialize)]
-struct Partition {
+struct CoreReplica {
     topic: String,
     partition: u32,
     core: usize,
@@ -116,10 +116,10 @@ fn requests(earlier: &Sample, later: &Sample) -> Vec<Requests> {
 }
 
 /// The replicas with the most traffic, by name.
-fn busiest(viewer: &Viewer, mut replicas: Vec<(&Replica, &Log)>, count: usize) -> Vec<Partition> {
+fn busiest(viewer: &Viewer, mut replicas: Vec<(&Replica, &ReplicaLog)>, count: usize) -> Vec<CoreReplica> {
     if replicas.len() > count {
         // Without rates, the size decides.
-        let traffic = |(replica, log): &(&Replica, &Log)| {
+        let traffic = |(replica, log): &(&Replica, &ReplicaLog)| {
             let rate = replica
                 .rates
                 .map_or(0.0, |rates| rates.bytes_appended + rates.bytes_out);
@@ -129,7 +129,7 @@ fn busiest(viewer: &Viewer, mut replicas: Vec<(&Replica, &Log)>, count: usize) -
         replicas.truncate(count);
     }
     let rows = replicas.into_iter().filter_map(|(replica, log)| {
-        Some(Partition {
+        Some(CoreReplica {
             topic: viewer.view.image.topic_by_id(&replica.key.topic)?.name.clone(),
             partition: replica.key.partition,
             core: replica.core,
@@ -209,7 +209,7 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, mut query
     let chosen = query.parsed("node")?.map(NodeId);
     query.finish()?;
     if let Some(NodeId(unknown)) = chosen.filter(|node| viewer.view.image.broker(*node).is_none()) {
-        return Err(Failure::not_found(format!("the cluster has no node {unknown}")));
+        return Err(RequestFailure::not_found(format!("the cluster has no node {unknown}")));
     }
     let question = Question::Cores {
         visitor: viewer.visitor(),

@@ -7,7 +7,7 @@ use super::{
     cores::NodeCores,
     history::NodeHistory,
     overview::NodeSummary,
-    parts::{Request, Response},
+    parts::{PartRequest, Response},
     questions::Question,
     replicas::{Ends, Partial},
     topic::TopicReplicas,
@@ -59,7 +59,7 @@ pub const FORMATS: &[Format] = &[
 #[must_use]
 pub fn rewrite_payload(payload: &Bytes) -> [Option<Bytes>; 2] {
     [
-        Request::decode(payload.clone()).map(|request| request.encode()),
+        PartRequest::decode(payload.clone()).map(|request| request.encode()),
         Response::decode(payload.clone()).map(|response| response.encode()),
     ]
 }

@@ -21,7 +21,7 @@ use super::{
         query::Query,
         reply::{Reply, json},
     },
-    load::{self, Load, Sample},
+    load::{self, CoreLoad, Sample},
     nodes::Unanswered,
     questions::Question,
     viewer::Viewer,
@@ -36,11 +36,11 @@ const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const START_POLL: Duration = Duration::from_millis(100);
 
 /// The loads of a node by the step at which they ended, which counts from 1970.
-type Points = BTreeMap<i64, Load>;
+type Points = BTreeMap<i64, CoreLoad>;
 
 /// What this node has recorded.
 #[derive(Default)]
-pub(super) struct History {
+pub(super) struct RecordedHistory {
     points: RefCell<Points>,
     /// The last two samples, the older first.
     samples: RefCell<VecDeque<(Instant, Rc<Sample>)>>,
@@ -59,7 +59,7 @@ fn nearest_step(ms: i64) -> i64 {
     ms.saturating_add(STEP_MS / 2).div_euclid(STEP_MS)
 }
 
-impl History {
+impl RecordedHistory {
     /// The latest sample that is old enough to compute rates from. It is empty after a start.
     pub(super) fn baseline(&self) -> Rc<Sample> {
         let samples = self.samples.borrow();
@@ -71,7 +71,7 @@ impl History {
         let mut points = self.points.borrow_mut();
         // Later steps exist if the clock was set back.
         points.retain(|known, _| (step - POINTS_MAX..step).contains(known));
-        points.extend(Load::between(&self.baseline(), &sample).map(|load| (step, load)));
+        points.extend(CoreLoad::between(&self.baseline(), &sample).map(|load| (step, load)));
         let mut samples = self.samples.borrow_mut();
         samples.push_back((Instant::now(), Rc::new(sample)));
         if samples.len() > 2 {
@@ -106,22 +106,25 @@ pub(super) async fn record(console: Rc<Console>) {
 /// Each measure at each time of a chart.
 type Series = BTreeMap<&'static str, Vec<Option<f64>>>;
 
-fn series(loads: &[Option<Load>]) -> Series {
-    let rate = |value: fn(&Load) -> f64| {
+fn series(loads: &[Option<CoreLoad>]) -> Series {
+    let rate = |value: fn(&CoreLoad) -> f64| {
         let rounded = |load| (value(load) * 1e3).round() / 1e3;
         loads.iter().map(|load| load.as_ref().map(rounded)).collect()
     };
-    let latency = |of: fn(&Load) -> Option<Latency>, percentile: fn(Latency) -> f64| {
+    let latency = |of: fn(&CoreLoad) -> Option<Latency>, percentile: fn(Latency) -> f64| {
         (loads.iter().map(|load| load.as_ref().and_then(of).map(percentile))).collect()
     };
-    let (produce, fetch) = (|load: &Load| load.produce.latency(), |load: &Load| load.fetch.latency());
+    let (produce, fetch) = (
+        |load: &CoreLoad| load.produce.latency(),
+        |load: &CoreLoad| load.fetch.latency(),
+    );
     Series::from([
         ("bytes_in", rate(|load| load.bytes_in)),
         ("records_in", rate(|load| load.records_in)),
         ("bytes_out", rate(|load| load.bytes_out)),
         ("requests", rate(|load| load.requests)),
         ("errors", rate(|load| load.errors)),
-        ("busy", rate(Load::busy)),
+        ("busy", rate(CoreLoad::busy)),
         ("produce_p50", latency(produce, |latency| latency.p50)),
         ("produce_p99", latency(produce, |latency| latency.p99)),
         ("produce_p999", latency(produce, |latency| latency.p999)),
@@ -133,7 +136,7 @@ fn series(loads: &[Option<Load>]) -> Series {
 
 impl NodeHistory {
     /// Its points of the last minutes, by the steps of a clock that showed `asked_ms` at the question.
-    fn aligned(&self, asked_ms: i64) -> BTreeMap<i64, &Load> {
+    fn aligned(&self, asked_ms: i64) -> BTreeMap<i64, &CoreLoad> {
         let (now, shift) = (
             nearest_step(asked_ms),
             nearest_step(asked_ms.saturating_sub(self.now_ms)),
@@ -147,7 +150,7 @@ impl NodeHistory {
 
 /// The steps of a chart. It ends before a point that only some nodes have taken so far, because the
 /// sum would seem to drop there.
-fn steps(nodes: &[BTreeMap<i64, &Load>]) -> Vec<i64> {
+fn steps(nodes: &[BTreeMap<i64, &CoreLoad>]) -> Vec<i64> {
     let ends = || nodes.iter().filter_map(|points| points.keys().next_back().copied());
     let starts = nodes.iter().filter_map(|points| points.keys().next().copied());
     let (Some(first), Some(newest)) = (starts.min(), ends().max()) else {
@@ -186,8 +189,8 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
         .map(|(_, history)| history.aligned(gathered.at_ms))
         .collect();
     let steps = steps(&nodes);
-    let summed = |nodes: &[BTreeMap<i64, &Load>]| {
-        let sum = |step| Load::sum(nodes.iter().filter_map(|points| points.get(step).copied()));
+    let summed = |nodes: &[BTreeMap<i64, &CoreLoad>]| {
+        let sum = |step| CoreLoad::sum(nodes.iter().filter_map(|points| points.get(step).copied()));
         series(&steps.iter().map(sum).collect::<Vec<_>>())
     };
     let each = (gathered.answers.iter().zip(nodes.chunks(1))).map(|((node, _), points)| NodeSeries {
@@ -209,7 +212,7 @@ mod tests {
     use super::*;
 
     fn history(now_ms: i64, steps: impl Iterator<Item = i64>) -> NodeHistory {
-        let points = steps.map(|step| (step, Load::default())).collect();
+        let points = steps.map(|step| (step, CoreLoad::default())).collect();
         NodeHistory { now_ms, points }
     }
 

@@ -131,8 +131,8 @@ impl<'a> Interval<'a> {
         }
     }
 
-    fn load(&self) -> Load {
-        Load {
+    fn load(&self) -> CoreLoad {
+        CoreLoad {
             cores: 1.0,
             busy_cores: self.busy(),
             bytes_in: self.rate(|counters| counters.produced_bytes),
@@ -148,7 +148,7 @@ impl<'a> Interval<'a> {
 
 /// What some cores did in some seconds. Rates are per second.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Load {
+pub(super) struct CoreLoad {
     cores: f64,
     busy_cores: f64,
     /// From producers.
@@ -162,7 +162,7 @@ pub(super) struct Load {
     pub fetch: Buckets,
 }
 
-impl Load {
+impl CoreLoad {
     /// The load of a node, unless a shard is missing from one of the samples.
     pub(super) fn between(earlier: &Sample, later: &Sample) -> Option<Self> {
         let shards = (0..later.len()).map(|shard| Some(Interval::of(earlier, later, shard)?.load()));

@@ -15,7 +15,7 @@ use super::{
     http::{
         list::{Key, List, Page},
         query::Query,
-        reply::{Failure, Reply, json},
+        reply::{Reply, RequestFailure, json},
     },
     viewer::Viewer,
 };
@@ -60,7 +60,7 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
     viewer.require(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER)?;
     let statuses = console.mirrors.get((), async || statuses(console).await).await;
     let (mut mirrors, mut rows) = (Vec::new(), Vec::new());
-    for status in statuses.as_ref().as_ref().map_err(Failure::clone)? {
+    for status in statuses.as_ref().as_ref().map_err(RequestFailure::clone)? {
         let is_visible = |topic: &&TopicStatus| viewer.may(Operation::Describe, ResourceType::Topic, &topic.name);
         let visible: Vec<&TopicStatus> = status.topics.iter().filter(is_visible).collect();
         let missing = status.missing.as_deref().unwrap_or_default();
@@ -90,7 +90,7 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
     json(&Mirrors { mirrors, page })
 }
 
-async fn statuses(console: &Console) -> Result<Vec<Status>, Failure> {
+async fn statuses(console: &Console) -> Result<Vec<Status>, RequestFailure> {
     let command = Command {
         name: String::new(),
         action: Action::Status,
@@ -98,8 +98,10 @@ async fn statuses(console: &Console) -> Result<Vec<Status>, Failure> {
     let asked = console.on_shard_within(0, PATIENCE, |service| async move {
         linux_calls::run_mirror_command(&service, command).await
     });
-    let response = asked.await?.map_err(|refusal| Failure::unavailable(refusal.reason))?;
-    serde_json::from_value(response).map_err(Failure::unavailable)
+    let response = asked
+        .await?
+        .map_err(|refusal| RequestFailure::unavailable(refusal.reason))?;
+    serde_json::from_value(response).map_err(RequestFailure::unavailable)
 }
 
 fn key<'a>(row: &'a Row, column: &'static str) -> Key<'a> {

@@ -16,8 +16,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
     context::Console,
-    http::reply::{Failure, json},
-    parts::{PART_BYTES, Request, Response},
+    http::reply::{RequestFailure, json},
+    parts::{PART_BYTES, PartRequest, Response},
 };
 
 /// Timeout for a node's response. It is longer than the node waits for its shards, so that one hung
@@ -50,7 +50,7 @@ impl Unanswered {
     }
 }
 
-impl From<Unanswered> for Failure {
+impl From<Unanswered> for RequestFailure {
     fn from(unanswered: Unanswered) -> Self {
         Self::unavailable(unanswered.reason)
     }
@@ -67,8 +67,8 @@ pub(super) struct Gathered<A> {
 }
 
 /// Decodes a question in JSON.
-pub(super) fn question<Q: DeserializeOwned>(encoded: &[u8]) -> Result<Q, Failure> {
-    serde_json::from_slice(encoded).map_err(|_| Failure::bad_request("its version does not know the question"))
+pub(super) fn question<Q: DeserializeOwned>(encoded: &[u8]) -> Result<Q, RequestFailure> {
+    serde_json::from_slice(encoded).map_err(|_| RequestFailure::bad_request("its version does not know the question"))
 }
 
 impl Console {
@@ -147,7 +147,7 @@ impl Console {
             let memory = self.reserve(answer.len() as u64 * factor).await.map_err(failed)?;
             return Ok((answer, memory));
         }
-        let (id, length, mut part) = self.call(kind, node, Request::Question(question)).await?;
+        let (id, length, mut part) = self.call(kind, node, PartRequest::Question(question)).await?;
         let memory = self.reserve(length.saturating_mul(factor)).await.map_err(failed)?;
         let mut answer = Vec::with_capacity(length as usize);
         loop {
@@ -159,13 +159,13 @@ impl Console {
             if position == length {
                 return Ok((answer.into(), memory));
             }
-            (_, _, part) = self.call(kind, node, Request::Part { id, position }).await?;
+            (_, _, part) = self.call(kind, node, PartRequest::Part { id, position }).await?;
         }
     }
 
     /// Has the first shard make one call. Returns the id and the length of the response, and a
     /// part.
-    async fn call(&self, kind: Channel, node: NodeId, request: Request) -> Result<(u64, u64, Bytes), Unanswered> {
+    async fn call(&self, kind: Channel, node: NodeId, request: PartRequest) -> Result<(u64, u64, Bytes), Unanswered> {
         let request = request.encode();
         let call = move |service: Rc<Service>| async move { call_node(&service, kind, node, request).await };
         let response = self.monitor.ask(call).await;
@@ -177,11 +177,11 @@ impl Console {
         }
     }
 
-    async fn respond_to(self: Rc<Self>, kind: Channel, payload: Bytes) -> Result<Response, Failure> {
-        let answer = match Request::decode(payload) {
-            Some(Request::Question(question)) => (self.respond)(Rc::clone(&self), kind, question).await?,
-            Some(Request::Part { id, position }) => return Ok(self.unsent.take_part(id, position)),
-            None => return Err(Failure::bad_request("its version does not know the request")),
+    async fn respond_to(self: Rc<Self>, kind: Channel, payload: Bytes) -> Result<Response, RequestFailure> {
+        let answer = match PartRequest::decode(payload) {
+            Some(PartRequest::Question(question)) => (self.respond)(Rc::clone(&self), kind, question).await?,
+            Some(PartRequest::Part { id, position }) => return Ok(self.unsent.take_part(id, position)),
+            None => return Err(RequestFailure::bad_request("its version does not know the request")),
         };
         let length = answer.len() as u64;
         if answer.len() <= PART_BYTES {

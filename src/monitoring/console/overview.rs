@@ -32,7 +32,7 @@ use super::{
         reply::{Reply, json},
     },
     jobs,
-    load::{self, Load},
+    load::{self, CoreLoad},
     nodes::{Gathered, Unanswered},
     questions::Question,
     replicas::{self, Partial},
@@ -78,7 +78,7 @@ pub(super) struct NodeSummary {
     /// Replicas whose log has failed, or has a damaged segment.
     offline_replicas: usize,
     bytes: u64,
-    load: Option<Load>,
+    load: Option<CoreLoad>,
     /// The limits that are nearly reached.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     near_limits: Vec<LimitUsage>,
@@ -149,7 +149,7 @@ pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
         .collect(),
         offline_replicas: visible().filter(|(_, log)| log.is_offline).count(),
         bytes: visible().map(|(_, log)| log.bytes).sum(),
-        load: Load::between(&baseline, &sample),
+        load: CoreLoad::between(&baseline, &sample),
         near_limits,
         store_problem,
         upload_problems,
@@ -173,7 +173,7 @@ struct Overview<'a> {
     viewer: Identity<'a>,
     /// Sentences; none if the cluster is healthy.
     problems: Vec<String>,
-    set_aside: Vec<set_aside::Entry<'a>>,
+    set_aside: Vec<set_aside::SetAsideRow<'a>>,
     survives: Survival,
     /// `survives` in one sentence.
     survival_summary: &'static str,
@@ -187,7 +187,7 @@ struct Overview<'a> {
     produce: Option<Latency>,
     fetch: Option<Latency>,
     racks: Vec<Rack<'a>>,
-    nodes: Vec<Node<'a>>,
+    nodes: Vec<NodeRow<'a>>,
 }
 
 #[derive(Serialize)]
@@ -204,7 +204,7 @@ struct Traffic {
 }
 
 impl Traffic {
-    fn of(load: Option<&Load>) -> Self {
+    fn of(load: Option<&CoreLoad>) -> Self {
         Self {
             bytes_in: load.map(|load| load.bytes_in),
             records_in: load.map(|load| load.records_in),
@@ -220,7 +220,7 @@ struct Rack<'a> {
 }
 
 #[derive(Serialize)]
-struct Node<'a> {
+struct NodeRow<'a> {
     id: i32,
     rack: Option<&'a str>,
     address: String,
@@ -238,12 +238,12 @@ struct Node<'a> {
     traffic: Traffic,
 }
 
-fn node<'a>(viewer: &Viewer, broker: &'a Broker, census: &Census, summary: Option<&'a NodeSummary>) -> Node<'a> {
+fn node<'a>(viewer: &Viewer, broker: &'a Broker, census: &Census, summary: Option<&'a NodeSummary>) -> NodeRow<'a> {
     let (id, load) = (
         broker.registration.node,
         summary.and_then(|summary| summary.load.as_ref()),
     );
-    Node {
+    NodeRow {
         id: id.0,
         rack: broker.registration.rack.as_deref(),
         address: client_address(broker),
@@ -258,14 +258,14 @@ fn node<'a>(viewer: &Viewer, broker: &'a Broker, census: &Census, summary: Optio
         version: summary.map(|summary| summary.process.version.as_str()),
         uptime_s: summary.map(|summary| summary.process.uptime_s),
         cores: summary.map(|summary| summary.cores),
-        busy: load.map(Load::busy),
+        busy: load.map(CoreLoad::busy),
         connections: summary.map(|summary| summary.process.connections),
         bytes: summary.map(|summary| summary.bytes),
         traffic: Traffic::of(load),
     }
 }
 
-fn racks<'a>(nodes: &[Node<'a>]) -> Vec<Rack<'a>> {
+fn racks<'a>(nodes: &[NodeRow<'a>]) -> Vec<Rack<'a>> {
     let mut racks = BTreeMap::<_, Vec<_>>::new();
     for (rack, node) in nodes.iter().filter_map(|node| Some((node.rack?, node.id))) {
         racks.entry(rack).or_default().push(node);
@@ -349,8 +349,8 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
             summaries.get(&broker.registration.node).copied(),
         )
     };
-    let nodes: Vec<Node> = view.image.brokers().map(row).collect();
-    let load = Load::sum(summaries.values().filter_map(|summary| summary.load.as_ref()));
+    let nodes: Vec<NodeRow> = view.image.brokers().map(row).collect();
+    let load = CoreLoad::sum(summaries.values().filter_map(|summary| summary.load.as_ref()));
     let unanswered = gathered.gaps();
     let mut problems: Vec<String> = unanswered.iter().map(|gap| gap.reason.clone()).collect();
     // A node may respond although the cluster has fenced it: this one, or one that was up a second
@@ -397,7 +397,7 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
             .set_aside_entries
             .iter()
             .filter(|entry| set_aside::is_visible(viewer, entry));
-        visible.map(|listed| set_aside::Entry { node: node.0, listed })
+        visible.map(|listed| set_aside::SetAsideRow { node: node.0, listed })
     });
     let principal = viewer.principal();
     json(&Overview {

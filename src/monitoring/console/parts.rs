@@ -17,7 +17,7 @@ use millrace_engine::sync::Permit;
 pub(super) const PART_BYTES: usize = 256 << 10;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Request {
+pub(super) enum PartRequest {
     Question(Bytes),
     Part { id: u64, position: u64 },
 }
@@ -28,7 +28,7 @@ pub(super) enum Response {
     Failed(String),
 }
 
-impl Request {
+impl PartRequest {
     pub(super) fn encode(&self) -> Bytes {
         match self {
             Self::Question(question) => [&[0], &question[..]].concat(),
@@ -113,15 +113,15 @@ mod tests {
     fn golden_payloads() {
         let (question, part) = (Bytes::from_static(b"{}"), Bytes::from_static(b"[1"));
         let requests: [(_, &[u8]); 2] = [
-            (Request::Question(question), b"\0{}"),
+            (PartRequest::Question(question), b"\0{}"),
             (
-                Request::Part { id: 7, position: 258 },
+                PartRequest::Part { id: 7, position: 258 },
                 b"\x01\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\x01\x02",
             ),
         ];
         for (request, golden) in requests {
             assert_eq!(request.encode(), golden);
-            assert_eq!(Request::decode(Bytes::from_static(golden)), Some(request));
+            assert_eq!(PartRequest::decode(Bytes::from_static(golden)), Some(request));
         }
         let responses: [(_, &[u8]); 2] = [
             (

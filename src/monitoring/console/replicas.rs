@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use super::{
     context::Console,
-    http::reply::{Failure, Reply, json},
+    http::reply::{Reply, RequestFailure, json},
     nodes::{Gathered, Unanswered},
     questions::Question,
     recent::Recent,
@@ -54,7 +54,7 @@ pub(super) struct Replica {
     pub core: usize,
     pub is_leader: bool,
     /// None while it moves to another core.
-    pub log: Option<Log>,
+    pub log: Option<ReplicaLog>,
     /// Of a leader that is tiered or backed up.
     pub tiering: Option<Box<PartitionStats>>,
     /// `None` at the first sample.
@@ -63,7 +63,7 @@ pub(super) struct Replica {
 
 /// What a shard copies of a replica.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Log {
+pub(super) struct ReplicaLog {
     /// It has failed, or has a damaged segment.
     pub is_offline: bool,
     /// False on a new leader whose high watermark is only a lower bound.
@@ -86,7 +86,7 @@ pub(super) struct Collected {
 
 impl Collected {
     /// The replicas that are on their core, with their logs.
-    pub(super) fn logs(&self) -> impl Iterator<Item = (&Replica, &Log)> {
+    pub(super) fn logs(&self) -> impl Iterator<Item = (&Replica, &ReplicaLog)> {
         (self.by_core.iter().flatten()).filter_map(|replica| Some((replica, replica.log.as_ref()?)))
     }
 
@@ -134,7 +134,7 @@ struct Earlier {
 /// What the console remembers of this node's replicas while a page is open.
 #[derive(Default)]
 pub(super) struct Replicas {
-    all: Recent<(), Result<Rc<Collected>, Failure>>,
+    all: Recent<(), Result<Rc<Collected>, RequestFailure>>,
     earlier: RefCell<PartitionMap<Earlier>>,
 }
 
@@ -181,14 +181,14 @@ impl Replicas {
 }
 
 /// All replicas of this node, as they were within the last second.
-pub(super) async fn all(console: &Console, view: &View) -> Result<Rc<Collected>, Failure> {
+pub(super) async fn all(console: &Console, view: &View) -> Result<Rc<Collected>, RequestFailure> {
     let placed = view.placement.iter().map(|(key, shard)| (*key, *shard));
     let collect = async || collect(console, view, placed, view.placement.len()).await.map(Rc::new);
     Result::clone(&*console.replicas.all.get((), collect).await)
 }
 
 /// This node's replicas of one topic. It has none of a topic that it does not know yet.
-pub(super) async fn of_topic(console: &Console, view: &View, topic: Uuid) -> Result<Collected, Failure> {
+pub(super) async fn of_topic(console: &Console, view: &View, topic: Uuid) -> Result<Collected, RequestFailure> {
     let count = view.image.topic_by_id(&topic).map_or(0, |topic| topic.partitions.len());
     let keys = (0..count as u32).map(|partition| PartitionKey { topic, partition });
     let placed = keys.filter_map(|key| Some((key, *view.placement.get(&key)?)));
@@ -200,7 +200,7 @@ async fn collect(
     view: &View,
     placed: impl Iterator<Item = (PartitionKey, ShardId)>,
     count_max: usize,
-) -> Result<Collected, Failure> {
+) -> Result<Collected, RequestFailure> {
     // Each replica's counters are kept, for the next rates.
     let bytes_each = size_of::<Replica>() + size_of::<(PartitionKey, Earlier)>();
     let memory = console.reserve((count_max * bytes_each) as u64).await?;
@@ -251,7 +251,7 @@ async fn copy_logs(service: Rc<Service>, mut replicas: Vec<Replica>) -> (Instant
             replica.tiering = service.tiering().partition_stats(&replica.key).map(Box::new);
             replica.log = service.context.engine.partition(&replica.key).map(|partition| {
                 let (status, slot) = (partition.status(), service.replication.slot(&replica.key));
-                Log {
+                ReplicaLog {
                     is_offline: partition.check_healthy().is_err() || partition.is_damaged(),
                     is_end_known: slot.as_ref().is_some_and(|slot| slot.check_end_known().is_ok()),
                     bytes: partition.size_bytes(),

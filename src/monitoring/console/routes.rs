@@ -11,7 +11,7 @@ use super::{
     coordinators, cores, groups, history,
     http::{
         query::Query,
-        reply::{Failure, Reply},
+        reply::{Reply, RequestFailure},
     },
     mirrors, nodes, overview,
     questions::Question,
@@ -66,7 +66,7 @@ async fn route(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &
         "/console/browse" => records::browse(console, &viewer, query).await,
         "/console/search" => records::search(console, &viewer, query).await,
 
-        _ => Err(Failure::not_found(format!("the console has no route {path}"))),
+        _ => Err(RequestFailure::not_found(format!("the console has no route {path}"))),
     }
 }
 
@@ -77,7 +77,7 @@ async fn respond(console: Rc<Console>, kind: Channel, question: Bytes) -> Reply 
         Channel::ConsoleState => respond_with_state(&console, nodes::question(&question)?).await,
         Channel::ConsoleRecords => records::respond(&console, question).await,
 
-        _ => Err(Failure::bad_request("its version does not know the question")),
+        _ => Err(RequestFailure::bad_request("its version does not know the question")),
     }
 }
 

@@ -13,7 +13,7 @@ use super::{
     http::{
         list::{Key, List, Page},
         query::Query,
-        reply::{Failure, Reply, json},
+        reply::{Reply, RequestFailure, json},
     },
     viewer::Viewer,
 };
@@ -45,18 +45,22 @@ struct Subject {
     mode: Value,
 }
 
-async fn ask(console: &Console, viewer: &Viewer, request: ApiRequest) -> Result<String, Failure> {
+async fn ask(console: &Console, viewer: &Viewer, request: ApiRequest) -> Result<String, RequestFailure> {
     viewer.require_login()?;
     let call = console.registry().await?.call(request, viewer.client().into());
-    let response = call.await.map_err(Failure::unavailable)?;
+    let response = call.await.map_err(RequestFailure::unavailable)?;
     match StatusCode::from_u16(response.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR) {
         StatusCode::OK => Ok(response.body),
-        status => Err(Failure::new(status, response.message())),
+        status => Err(RequestFailure::new(status, response.message())),
     }
 }
 
-async fn ask_for<T: DeserializeOwned>(console: &Console, viewer: &Viewer, request: ApiRequest) -> Result<T, Failure> {
-    serde_json::from_str(&ask(console, viewer, request).await?).map_err(Failure::unavailable)
+async fn ask_for<T: DeserializeOwned>(
+    console: &Console,
+    viewer: &Viewer,
+    request: ApiRequest,
+) -> Result<T, RequestFailure> {
+    serde_json::from_str(&ask(console, viewer, request).await?).map_err(RequestFailure::unavailable)
 }
 
 fn key<'a>(row: &'a Row, column: &'static str) -> Key<'a> {

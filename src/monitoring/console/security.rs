@@ -11,7 +11,7 @@ use super::{
     http::{
         list::{Key, List, Page},
         query::Query,
-        reply::{Failure, Reply, json},
+        reply::{Reply, RequestFailure, json},
     },
     viewer::Viewer,
 };
@@ -44,11 +44,11 @@ struct Acls<'a> {
     /// False without an authorizer: everybody may do everything, and no entry is shown.
     is_enforced: bool,
     #[serde(flatten)]
-    page: Page<Entry<'a>>,
+    page: Page<AclRow<'a>>,
 }
 
 #[derive(Serialize)]
-struct Entry<'a> {
+struct AclRow<'a> {
     principal: &'a str,
     host: &'a str,
     resource_type: &'static str,
@@ -59,7 +59,7 @@ struct Entry<'a> {
 }
 
 /// Reads the query, and checks the viewer's rights.
-fn admit(viewer: &Viewer, mut query: Query, columns: &[&'static str]) -> Result<List, Failure> {
+fn admit(viewer: &Viewer, mut query: Query, columns: &[&'static str]) -> Result<List, RequestFailure> {
     let list = List::read(&mut query, columns)?;
     query.finish()?;
     viewer.require_login()?;
@@ -100,7 +100,7 @@ pub(super) fn acls(console: &Rc<Console>, viewer: &Viewer, query: Query) -> Repl
     };
     let mut acls: Vec<&Acl> = acls.collect();
     acls.sort_by_key(|acl| &acl.principal);
-    let page = list.page(acls, keep, acl_key).map(|acl| Entry {
+    let page = list.page(acls, keep, acl_key).map(|acl| AclRow {
         principal: &acl.principal,
         host: &acl.host,
         resource_type: acl.resource.name(),

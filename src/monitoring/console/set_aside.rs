@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::{context::Console, viewer::Viewer};
 
 #[derive(Serialize)]
-pub(super) struct Entry<'a> {
+pub(super) struct SetAsideRow<'a> {
     pub node: i32,
     #[serde(flatten)]
     pub listed: &'a Listed,

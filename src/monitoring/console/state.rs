@@ -28,7 +28,7 @@ const GROUPS_MAX: usize = 1_000;
 
 /// All that the page shows but records. Counters begin when the broker starts.
 #[derive(Serialize)]
-struct State<'a> {
+struct NodeSummary<'a> {
     version: &'static str,
     uptime_s: f64,
     connections: usize,
@@ -82,19 +82,19 @@ struct ClusterState<'a> {
     id: String,
     me: i32,
     quorum_leader: Option<i32>,
-    nodes: Vec<Node>,
+    nodes: Vec<BrokerSummary>,
     topics: Vec<Layout<'a>>,
     topics_left_out: usize,
-    partitions: Vec<Partition>,
+    partitions: Vec<LocalReplica>,
     partitions_left_out: usize,
     /// Partitions that no leader serves, including those of topics that are left out.
     offline: usize,
-    groups: Vec<Group>,
+    groups: Vec<GroupSummary>,
     groups_left_out: usize,
 }
 
 #[derive(Serialize)]
-struct Node {
+struct BrokerSummary {
     id: i32,
     is_up: bool,
     rack: String,
@@ -105,7 +105,7 @@ struct Node {
 
 /// A replica on this broker.
 #[derive(Serialize)]
-struct Partition {
+struct LocalReplica {
     topic: String,
     partition: u32,
     core: usize,
@@ -119,7 +119,7 @@ struct Partition {
 }
 
 #[derive(Serialize)]
-struct Group {
+struct GroupSummary {
     id: String,
     group_type: &'static str,
     state: &'static str,
@@ -144,7 +144,7 @@ pub(super) async fn of_node(console: &Console, visitor: Visitor) -> Reply {
     // Without the first shard's report the ACLs are unknown, and one of them may deny it.
     let shows_settings = (known.is_some() || !viewer.is_restricted()) && viewer.sees_node_settings();
     let settings = monitor.shared.static_settings.given().filter(|_| shows_settings);
-    json(&State {
+    json(&NodeSummary {
         version: env!("CARGO_PKG_VERSION"),
         uptime_s: process::uptime().as_secs_f64(),
         connections: monitor.clients.connections.open(),
@@ -217,7 +217,7 @@ fn cluster<'a>(
     let census = Census::of(image, visible.iter().copied());
     let nodes = image.brokers().map(|broker| {
         let at = &broker.registration;
-        Node {
+        BrokerSummary {
             id: at.node.0,
             is_up: !broker.fenced,
             rack: at.rack.clone().unwrap_or_default(),
@@ -242,7 +242,7 @@ fn cluster<'a>(
     let here = here.into_iter().filter_map(|(core, p)| {
         let topic = image.topic_by_id(&p.key.topic)?;
         let leader = topic.partitions.get(p.key.partition as usize)?.leader;
-        Some(Partition {
+        Some(LocalReplica {
             topic: topic.name.clone(),
             partition: p.key.partition,
             core,
@@ -287,9 +287,9 @@ fn may_describe(viewer: &Viewer, group: &GroupReport) -> bool {
 }
 
 /// Rows for the groups whose members and offsets the viewer may describe.
-fn most_behind(groups: &[&GroupReport], viewer: &Viewer) -> Vec<Group> {
+fn most_behind(groups: &[&GroupReport], viewer: &Viewer) -> Vec<GroupSummary> {
     let described = groups.iter().filter(|group| may_describe(viewer, group));
-    let listed = described.take(GROUPS_MAX).map(|group| Group {
+    let listed = described.take(GROUPS_MAX).map(|group| GroupSummary {
         id: group.id.to_string(),
         group_type: group.group_type,
         state: group.state,

@@ -25,7 +25,7 @@ use super::{
     http::{
         list::{Key, List, Page},
         query::Query,
-        reply::{Failure, Reply, json},
+        reply::{Reply, RequestFailure, json},
     },
     nodes::Unanswered,
     questions::Question,
@@ -121,7 +121,7 @@ pub(super) async fn own_replicas(console: &Console, view: &View, id: u128, parti
 }
 
 #[derive(Serialize)]
-struct Topic<'a> {
+struct TopicPage<'a> {
     at_ms: i64,
     unanswered: Vec<Unanswered>,
     #[serde(flatten)]
@@ -130,14 +130,14 @@ struct Topic<'a> {
     min_isr: Option<usize>,
     may_read: bool,
     #[serde(flatten)]
-    page: Page<Partition<'a>>,
+    page: Page<PartitionRow<'a>>,
     settings: Option<Vec<Setting>>,
     /// Why there are no `settings`.
     settings_hidden: Option<String>,
 }
 
 #[derive(Serialize)]
-struct Partition<'a> {
+struct PartitionRow<'a> {
     #[serde(skip)]
     image: &'a PartitionImage,
     partition: u32,
@@ -168,7 +168,7 @@ struct Replica {
 /// What the nodes have said, by node and partition.
 type States<'a> = HashMap<(NodeId, u32), &'a ReplicaState>;
 
-impl<'a> Partition<'a> {
+impl<'a> PartitionRow<'a> {
     fn new(viewer: &Viewer, (topic, partition, image): PartitionOf<'a>, states: &States<'a>) -> Self {
         let state = image
             .leader
@@ -233,8 +233,8 @@ impl<'a> Partition<'a> {
     }
 }
 
-fn page<'a>(viewer: &Viewer, topic: &'a TopicImage, list: &List, states: &States<'a>) -> Page<Partition<'a>> {
-    let rows = (topic.enumerate()).map(|partition| Partition::new(viewer, partition, states));
+fn page<'a>(viewer: &Viewer, topic: &'a TopicImage, list: &List, states: &States<'a>) -> Page<PartitionRow<'a>> {
+    let rows = (topic.enumerate()).map(|partition| PartitionRow::new(viewer, partition, states));
     list.page(rows.collect(), |row| row.matches(list), |row, column| row.key(column))
 }
 
@@ -272,7 +272,7 @@ impl From<Effective> for Setting {
 }
 
 /// The settings as DescribeConfigs gives them on this node.
-fn settings(console: &Console, viewer: &Viewer, name: &str) -> Result<Vec<Setting>, Failure> {
+fn settings(console: &Console, viewer: &Viewer, name: &str) -> Result<Vec<Setting>, RequestFailure> {
     viewer.require_login()?;
     // An open page would otherwise add a denial to the audit log every few seconds.
     if !viewer.may(Operation::DescribeConfigs, ResourceType::Topic, name) {
@@ -292,9 +292,9 @@ pub(super) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: 
     query.finish()?;
     viewer.require(Operation::Describe, ResourceType::Topic, &name)?;
     let image = &viewer.view.image;
-    let topic = (image.topic(&name)).ok_or_else(|| Failure::not_found(format!("there is no topic {name:?}")))?;
+    let topic = (image.topic(&name)).ok_or_else(|| RequestFailure::not_found(format!("there is no topic {name:?}")))?;
     // Sorting takes the rows' memory once more.
-    let reserve_rows = || console.reserve((2 * size_of::<Partition>() * topic.partitions.len()) as u64);
+    let reserve_rows = || console.reserve((2 * size_of::<PartitionRow>() * topic.partitions.len()) as u64);
     let mut partitions = None;
     if METADATA_COLUMNS.contains(&list.sort) {
         let _memory = reserve_rows().await?;
@@ -322,7 +322,7 @@ pub(super) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: 
     });
     let states: States = states.collect();
     let settings = settings(console, viewer, &name);
-    json(&Topic {
+    json(&TopicPage {
         at_ms: gathered.at_ms,
         unanswered: gathered.gaps(),
         row: topics::Row::of(
@@ -338,7 +338,7 @@ pub(super) async fn describe(console: &Rc<Console>, viewer: &Viewer, mut query: 
             .max(),
         may_read: viewer.require_login().is_ok() && viewer.may(Operation::Read, ResourceType::Topic, &name),
         page: page(viewer, topic, &list, &states).map(|row| row.with_replicas(&states)),
-        settings_hidden: settings.as_ref().err().map(Failure::to_string),
+        settings_hidden: settings.as_ref().err().map(RequestFailure::to_string),
         settings: settings.ok(),
     })
 }

@@ -20,7 +20,7 @@ use super::{
     },
     nodes::Unanswered,
     questions::Question,
-    replicas::{self, Log, Replica},
+    replicas::{self, Replica, ReplicaLog},
     viewer::Viewer,
 };
 
@@ -86,7 +86,7 @@ pub(super) struct Sums(
 
 impl Sums {
     /// None for a follower, whose records its leader counts.
-    pub(super) fn of((replica, log): (&Replica, &Log)) -> Option<Self> {
+    pub(super) fn of((replica, log): (&Replica, &ReplicaLog)) -> Option<Self> {
         let records = (log.high_watermark - log.log_start).unsigned_abs();
         let rates = (replica.rates).map(|rates| [rates.bytes_in, rates.records_in, rates.bytes_out]);
         let uploads = replica.tiering.as_deref().map(Uploads::of);

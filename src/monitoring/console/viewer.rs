@@ -21,7 +21,7 @@ use millrace_cluster::{
 use millrace_engine::PartitionKey;
 use serde::{Deserialize, Serialize};
 
-use super::{context::Console, http::reply::Failure};
+use super::{context::Console, http::reply::RequestFailure};
 
 /// The sender of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -87,7 +87,7 @@ impl Viewer {
     }
 
     /// Checks an ACL, audits the decision, and fails on a denial.
-    pub(super) fn require(&self, wanted: Operation, resource: ResourceType, name: &str) -> Result<(), Failure> {
+    pub(super) fn require(&self, wanted: Operation, resource: ResourceType, name: &str) -> Result<(), RequestFailure> {
         let may = self.may(wanted, resource, name);
         self.access.note(wanted, resource.name(), name, may);
         if may {
@@ -98,7 +98,7 @@ impl Viewer {
     }
 
     /// Says which ACL the viewer lacks.
-    pub(super) fn denial(&self, wanted: Operation, resource: ResourceType, name: &str) -> Failure {
+    pub(super) fn denial(&self, wanted: Operation, resource: ResourceType, name: &str) -> RequestFailure {
         let what = match resource {
             ResourceType::Cluster => "the cluster".to_owned(),
             _ => format!("{} {name:?}", resource.name().to_lowercase().replace('_', " ")),
@@ -107,13 +107,13 @@ impl Viewer {
             Operation::DescribeConfigs => "describe the settings of".to_owned(),
             _ => wanted.name().to_lowercase(),
         };
-        Failure::forbidden(format!("an ACL must allow {} to {action} {what}", self.principal()))
+        RequestFailure::forbidden(format!("an ACL must allow {} to {action} {what}", self.principal()))
     }
 
     /// Fails for a viewer without a password where clients must log in.
-    pub(super) fn require_login(&self) -> Result<(), Failure> {
+    pub(super) fn require_login(&self) -> Result<(), RequestFailure> {
         match self.is_locked_out {
-            true => Err(Failure::forbidden(
+            true => Err(RequestFailure::forbidden(
                 "clients must log in to see this, and so must you: set admin.security.protocol=SASL_SSL",
             )),
             false => Ok(()),

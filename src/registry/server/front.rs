@@ -10,7 +10,7 @@ use millrace_schemas::{Call, Response};
 
 use crate::{
     keeper::Handle,
-    rights::{self, Reader, Rights},
+    rights::{self, ConsoleRights, Rights},
     shards::Shards,
 };
 
@@ -41,7 +41,7 @@ impl Front {
             Caller::Client(client) => client,
             Caller::ReaderOf(topic) => {
                 let only_topic = self.shards.first.clients.authorizer.is_on.then_some(topic);
-                return self.keeper.call(call, Reader { only_topic }).await;
+                return self.keeper.call(call, ConsoleRights { only_topic }).await;
             }
         };
         let operation = call.operation();

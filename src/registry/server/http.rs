@@ -11,7 +11,7 @@ use hyper::{
     http::request::Parts,
 };
 use millrace_broker::kafka::auth::authorizer::Access as Client;
-use millrace_http::{Limits, Refusal, Routes, Sender, TRANSFER_TIME};
+use millrace_http::{GateRefusal, PortLimits, Routes, Sender, TRANSFER_TIME};
 use millrace_schemas::{Call, Response, limits::REQUEST_BYTES_MAX};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -32,7 +32,7 @@ pub(crate) struct Api {
 }
 
 impl Routes for Api {
-    const LIMITS: Limits = Limits {
+    const LIMITS: PortLimits = PortLimits {
         connections_max: 1024,
         connections_max_per_address: 256,
         is_for_clients: true,
@@ -48,7 +48,7 @@ impl Routes for Api {
         self.encode(served.unwrap_or_else(|refusal| refusal))
     }
 
-    fn refuse(&self, refusal: &Refusal) -> millrace_http::Response {
+    fn refuse(&self, refusal: &GateRefusal) -> millrace_http::Response {
         self.encode(Response::error(refusal.status().as_u16().into(), &refusal.to_string()))
     }
 }

@@ -12,7 +12,7 @@ use millrace_broker::{kafka::schemas::mailbox::Counters, registry_topic::client:
 use millrace_schemas::{Access, Call, Lookups, Operation, Replica, Response, Store, limits::STORED_BYTES_MAX};
 use millrace_values::SchemaId;
 
-use crate::topic::{Broker, Topic};
+use crate::topic::{Broker, SchemasTopic};
 
 /// Jobs that wait. Further ones are refused.
 const JOBS_MAX: usize = 1024;
@@ -114,7 +114,7 @@ fn busy() -> Response {
 /// The owner of the node's [`Replica`].
 pub struct Keeper<B> {
     replica: Replica,
-    topic: Topic<B>,
+    topic: SchemasTopic<B>,
     jobs: flume::Receiver<Job>,
     counters: Arc<Counters>,
     /// The position for which `counters` hold.
@@ -130,7 +130,7 @@ impl<B: Broker + Clone> Keeper<B> {
         let (sender, jobs) = flume::bounded(JOBS_MAX);
         let keeper = Self {
             replica: Replica::default(),
-            topic: Topic::new(broker.clone()),
+            topic: SchemasTopic::new(broker.clone()),
             jobs,
             counters: Arc::default(),
             published: Position::default(),

@@ -43,12 +43,12 @@ impl Access for Rights {
 }
 
 /// The rights of the console while it decodes the records of a topic.
-pub(crate) struct Reader {
+pub(crate) struct ConsoleRights {
     /// `None` on a cluster without ACLs.
     pub(crate) only_topic: Option<String>,
 }
 
-impl Access for Reader {
+impl Access for ConsoleRights {
     fn allows_on_topic(&self, operation: Operation, topic: &str) -> bool {
         operation == Operation::Describe && self.only_topic.as_ref().is_none_or(|only| only == topic)
     }

@@ -13,7 +13,7 @@ use millrace_broker::{
         schemas::mailbox::Mailbox,
         service::{Clients, Service},
     },
-    registry_topic::client::{Found, Position, TopicError},
+    registry_topic::client::{Position, ReadRecords, TopicError},
     router::Router,
     shard::context::Shared,
 };
@@ -58,7 +58,7 @@ impl Shards {
 }
 
 impl Broker for Shards {
-    async fn read(&self, from: Position) -> Result<Found, TopicError> {
+    async fn read(&self, from: Position) -> Result<ReadRecords, TopicError> {
         let read = self
             .first
             .ask(move |service| async move { linux_calls::read_registry_topic(&service, from).await });

@@ -1,10 +1,10 @@
-//! The topic `_schemas` as the [`Log`] of a replica.
+//! The topic `_schemas` as the [`SchemaLog`] of a replica.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use millrace_broker::registry_topic::client::{BATCH_BYTES_MAX, Found, Position, TopicError};
-use millrace_schemas::{AppendError, Fetched, Log, Record, Response, SkippedRecord, Standing, Unavailable};
+use millrace_broker::registry_topic::client::{BATCH_BYTES_MAX, Position, ReadRecords, TopicError};
+use millrace_schemas::{AppendError, Fetched, Record, Response, SchemaLog, SkippedRecord, Standing, Unavailable};
 
 use crate::batches;
 
@@ -21,7 +21,7 @@ const TOO_LARGE: u32 = 42209;
 /// What the registry needs of its node. The simulation has one too.
 pub trait Broker {
     /// As [`millrace_broker::registry_topic::client::read`].
-    fn read(&self, from: Position) -> impl Future<Output = Result<Found, TopicError>>;
+    fn read(&self, from: Position) -> impl Future<Output = Result<ReadRecords, TopicError>>;
 
     /// As [`millrace_broker::registry_topic::client::append`].
     fn append(&self, after: Position, batch: Bytes) -> impl Future<Output = Result<Position, TopicError>>;
@@ -36,7 +36,7 @@ pub trait Broker {
     fn now_ms(&self) -> i64;
 }
 
-pub(crate) struct Topic<B> {
+pub(crate) struct SchemasTopic<B> {
     pub(crate) broker: B,
     pub(crate) position: Position,
     /// Since the topic was last read from its start.
@@ -47,7 +47,7 @@ pub(crate) struct Topic<B> {
     random: fastrand::Rng,
 }
 
-impl<B: Broker> Topic<B> {
+impl<B: Broker> SchemasTopic<B> {
     pub(crate) fn new(broker: B) -> Self {
         Self {
             random: fastrand::Rng::with_seed(broker.now_ms().cast_unsigned()),
@@ -71,11 +71,11 @@ impl<B: Broker> Topic<B> {
     }
 }
 
-impl<B: Broker> Log for Topic<B> {
+impl<B: Broker> SchemaLog for SchemasTopic<B> {
     async fn read(&mut self, offset: i64) -> Result<Fetched, Unavailable> {
         assert_eq!(offset, self.position.offset(), "the replica has all that was read");
         match self.broker.read(self.position).await {
-            Ok(Found::Batches { bytes, next, is_last }) => {
+            Ok(ReadRecords::Batches { bytes, next, is_last }) => {
                 let unreadable = |error| format!("a batch after offset {offset} cannot be read: {error}");
                 let records = batches::decode(bytes).map_err(|error| self.give_up(unreadable(error)))?;
                 self.position = next;
@@ -90,7 +90,7 @@ impl<B: Broker> Log for Topic<B> {
                     standing,
                 })
             }
-            Ok(Found::Replaced) => {
+            Ok(ReadRecords::Replaced) => {
                 tracing::warn!(
                     offset,
                     "the topic _schemas was cut or deleted; the registry reads it again"

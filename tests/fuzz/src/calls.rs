@@ -8,7 +8,7 @@ use millrace_cluster::{
         record::{decode, encode},
     },
     replica::{
-        call::{Call, CallKind, Refusal, Reply},
+        call::{Call, CallKind, CallRefusal, Reply},
         repair_call::{Assembly, RepairRequest, encode_response},
     },
     transaction::{
@@ -61,7 +61,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         epoch: LeaderEpoch(4),
     };
     let reply = |refusal| Reply { id: 7, refusal };
-    let elsewhere = Refusal::Elsewhere { shard: ShardId(1) };
+    let elsewhere = CallRefusal::Elsewhere { shard: ShardId(1) };
     let enlist = Enlist {
         transactional_id: "longer than what is stored inline".into(),
         producer: Producer { id: 9, epoch: 2 },

@@ -7,7 +7,7 @@ use std::io::Write;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use millrace_net::{
-    certificates::{Contents, KeyStore, Source, TrustStore, revocation_lists},
+    certificates::{Contents, KeySource, KeyStore, TrustStore, revocation_lists},
     text::Secret,
 };
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -45,7 +45,7 @@ pub(crate) fn run(data: &[u8]) {
 fn load(bytes: &[u8]) -> bool {
     let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
     file.write_all(bytes).expect("room for it");
-    let (certificates, password) = (Source::File(file.path().to_owned()), Some(Secret::from(PASSWORD)));
+    let (certificates, password) = (KeySource::File(file.path().to_owned()), Some(Secret::from(PASSWORD)));
     let trust = TrustStore {
         certificates: certificates.clone(),
         password: password.clone(),

@@ -5,7 +5,7 @@ use std::path::Path;
 use millrace_engine::{
     Offset, PartitionKey, ShardId,
     format::batch::{BatchHeader, RecordKind},
-    memory_journal::format::{self, Identity, State},
+    memory_journal::format::{self, Identity, MutableHeader},
 };
 use uuid::Uuid;
 
@@ -17,7 +17,7 @@ const IDENTITY: Identity = Identity {
 
 /// The input is tried as a whole file, and as the ring behind a sound first block.
 pub(crate) fn run(data: &[u8]) {
-    let state = State {
+    let state = MutableHeader {
         released: 1,
         has_journal_failed: false,
     };

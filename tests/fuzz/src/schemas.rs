@@ -3,7 +3,7 @@
 use std::iter;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use millrace_values::{Decoder, Framed, Part, SchemaId, load};
+use millrace_values::{Decoder, Framed, KeyOrValue, SchemaId, load};
 use serde_json::json;
 
 const JSON_BYTES_MAX: usize = 64 << 10;
@@ -49,7 +49,7 @@ pub(crate) fn responses(data: &[u8]) {
 
 fn decode(decoder: &Decoder, payload: &[u8]) {
     let (value, mut json) = ([&[0, 0, 0, 0, 1], payload].concat(), Vec::new());
-    let framed = Framed::of(Part::Value, &value, iter::empty()).expect("it has an id");
+    let framed = Framed::of(KeyOrValue::Value, &value, iter::empty()).expect("it has an id");
     if decoder.write_json(&framed, &mut json, JSON_BYTES_MAX).is_err() {
         return assert!(json.is_empty());
     }

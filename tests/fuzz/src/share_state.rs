@@ -6,9 +6,9 @@ use millrace_cluster::{
     share::{
         dead_letters::Appended,
         state::{
-            Coordinator, DeliveryState, ShareKey, StateBatch, Step, Update,
-            calls::{LeaderRequest, LeaderResponse, Operation, Request, Response},
-            records::{self, Change, Fields},
+            Coordinator, DeliveryState, OperationStep, ShareKey, StateBatch, Update,
+            calls::{LeaderRequest, LeaderResponse, Operation, Response, StateRequest},
+            records::{self, Fields, StateChange},
         },
     },
 };
@@ -35,8 +35,8 @@ fn fields(first_offset: i64) -> Fields {
     }
 }
 
-fn snapshot() -> Change {
-    Change::Snapshot {
+fn snapshot() -> StateChange {
+    StateChange::Snapshot {
         fields: fields(10),
         created_ms: 5,
         written_ms: 6,
@@ -44,7 +44,7 @@ fn snapshot() -> Change {
 }
 
 /// Every change must be a record that reads back, and must leave a state whose snapshot does.
-fn apply(state: &mut Coordinator, key: &ShareKey, change: Change) {
+fn apply(state: &mut Coordinator, key: &ShareKey, change: StateChange) {
     state.apply(key, change.clone());
     for change in [Some(change), state.snapshot(key, 0)].into_iter().flatten() {
         let (bytes, value) = records::encode(key, &change);
@@ -65,10 +65,10 @@ pub(crate) fn run(data: &[u8]) {
             apply(&mut state, &key, change);
         }
     }
-    if let Ok(Request { group, operations }) = decode(data) {
+    if let Ok(StateRequest { group, operations }) = decode(data) {
         for (key, operation) in operations {
             let key = ShareKey::new(&group, key.into());
-            if let Ok(Step::Write(change)) = state.decide(&key, &operation, Offset(9), 0) {
+            if let Ok(OperationStep::Write(change)) = state.decide(&key, &operation, Offset(9), 0) {
                 apply(&mut state, &key, change);
             }
         }
@@ -97,13 +97,13 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         write,
         Operation::Delete { state_epoch: Some(3) },
     ];
-    let request = Request {
+    let request = StateRequest {
         group: GROUP.into(),
         operations: operations.map(|operation| (super::KEY.into(), operation)).into(),
     };
     vec![
         record(snapshot()),
-        record(Change::Update(fields(13))),
+        record(StateChange::Update(fields(13))),
         encode(&request),
         key.to_string().into(),
     ]

@@ -13,7 +13,7 @@ use millrace_net::kafka::{
 };
 
 use super::{
-    GROUPS, INTERESTS, LASTING, MIGRATING, REBALANCE_MS, Shared, coordinator,
+    GROUPS, INTERESTS, LASTING, MIGRATING, MembersShared, REBALANCE_MS, coordinator,
     holdings::{Holdings, lasting_name},
 };
 use crate::{node::GROUP_SESSION_MS, requests};
@@ -24,7 +24,7 @@ const TOPICS: &[&str] = INTERESTS[0].2;
 const JOIN_MS: u64 = REBALANCE_MS as u64 + 200;
 
 struct Classic {
-    shared: Rc<Shared>,
+    shared: Rc<MembersShared>,
     holdings: Holdings,
     needs_join: bool,
 }

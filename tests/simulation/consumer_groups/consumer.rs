@@ -8,7 +8,7 @@ use millrace_engine::PartitionKey;
 use millrace_net::kafka::errors::ResponseError;
 
 use super::{
-    GROUPS, INTERESTS, Interest, MIGRATING, REBALANCE_MS, STREAMS, Shared, coordinator,
+    GROUPS, INTERESTS, Interest, MIGRATING, MembersShared, REBALANCE_MS, STREAMS, coordinator,
     holdings::Holdings,
     streams::{self, Standbys},
 };
@@ -18,7 +18,7 @@ use crate::{
 };
 
 struct Consumer {
-    shared: Rc<Shared>,
+    shared: Rc<MembersShared>,
     holdings: Holdings,
     interest: Interest,
     /// The subscription and the partitions that the coordinator has heard of; `None` after a

@@ -9,7 +9,7 @@ use millrace_engine::PartitionKey;
 use millrace_net::kafka::messages::OffsetCommitRequest;
 
 use super::{
-    GROUPS, LASTING, Shared, coordinator,
+    GROUPS, LASTING, MembersShared, coordinator,
     ledger::{Claim, Ledger, Seat},
 };
 use crate::{
@@ -28,7 +28,7 @@ pub(super) struct Identity {
 
 /// Dropping it is the end of the process.
 pub(super) struct Holdings {
-    pub(super) shared: Rc<Shared>,
+    pub(super) shared: Rc<MembersShared>,
     pub(super) group: usize,
     pub(super) seat: Seat,
     pub(super) me: Identity,
@@ -47,7 +47,13 @@ pub(super) fn lasting_name(key: PartitionKey) -> Option<&'static str> {
 }
 
 /// Whether the commit was acknowledged, if there is a response.
-async fn commit(shared: &Rc<Shared>, group: usize, who: Identity, key: PartitionKey, offset: i64) -> Option<bool> {
+async fn commit(
+    shared: &Rc<MembersShared>,
+    group: usize,
+    who: Identity,
+    key: PartitionKey,
+    offset: i64,
+) -> Option<bool> {
     let request = OffsetCommitRequest {
         generation_id_or_member_epoch: who.epoch,
         member_id: who.member_id.into(),
@@ -66,7 +72,7 @@ async fn commit(shared: &Rc<Shared>, group: usize, who: Identity, key: Partition
 /// Delivers a commit of a partition's previous owner again, once a later one has moved on. As in
 /// Kafka, a member may commit any partition in its current epoch, so the commit waits until that is
 /// over.
-async fn commit_late(shared: Rc<Shared>, seat: Seat, who: Identity, key: PartitionKey, offset: i64) {
+async fn commit_late(shared: Rc<MembersShared>, seat: Seat, who: Identity, key: PartitionKey, offset: i64) {
     for _ in 0..20 {
         shared.wire.sleep(20).await;
         let is_outdated = |ledger: &Ledger| {
@@ -82,7 +88,7 @@ async fn commit_late(shared: Rc<Shared>, seat: Seat, who: Identity, key: Partiti
 }
 
 impl Holdings {
-    pub(super) fn new(shared: &Rc<Shared>, group: usize, seat: usize) -> Self {
+    pub(super) fn new(shared: &Rc<MembersShared>, group: usize, seat: usize) -> Self {
         Self {
             shared: Rc::clone(shared),
             group,

@@ -84,7 +84,7 @@ const INTERESTS: [Interest; 4] = [
 ];
 
 /// What all members share.
-struct Shared {
+struct MembersShared {
     wire: Rc<Wire>,
     ledger: RefCell<Ledger>,
     tally: RefCell<Tally>,
@@ -98,7 +98,7 @@ struct Shared {
     stalls_end: Cell<i64>,
 }
 
-impl Shared {
+impl MembersShared {
     fn check(&self, check: impl FnOnce(&mut Ledger, i64) -> Result<(), String>) {
         if let Err(violation) = check(&mut self.ledger.borrow_mut(), self.wire.now()) {
             self.wire.cluster.violate(violation);
@@ -142,7 +142,7 @@ fn coordinator(group: usize) -> To {
 }
 
 /// Runs one process after another.
-async fn occupy(shared: Rc<Shared>, group: usize, seat: usize) {
+async fn occupy(shared: Rc<MembersShared>, group: usize, seat: usize) {
     while !shared.wire.is_closing.get() {
         let holdings = Holdings::new(&shared, group, seat);
         match group == MIGRATING && shared.wants_classic.get() {
@@ -154,7 +154,7 @@ async fn occupy(shared: Rc<Shared>, group: usize, seat: usize) {
 }
 
 /// Compares a group at its coordinator with what its members were told.
-async fn observe(shared: Rc<Shared>, group: usize) {
+async fn observe(shared: Rc<MembersShared>, group: usize) {
     let mut last_type = None;
     while !shared.wire.is_closing.get() {
         let (told, checker) = (shared.ledger.borrow().epochs(group), Rc::clone(&shared));
@@ -184,14 +184,14 @@ pub(crate) fn wide_topic() -> Vec<MetadataRecord> {
 
 /// The members, in a cluster that has [`wide_topic`] and two partitions of the offsets topic.
 pub(crate) struct ConsumerGroups {
-    shared: Rc<Shared>,
+    shared: Rc<MembersShared>,
     faults: CoordinatorFaults,
 }
 
 impl ConsumerGroups {
     pub(crate) fn start(wire: &Rc<Wire>) -> Self {
         let seed = wire.cluster.plan.seed;
-        let shared = Rc::new(Shared {
+        let shared = Rc::new(MembersShared {
             wire: Rc::clone(wire),
             ledger: RefCell::default(),
             tally: RefCell::default(),
@@ -254,7 +254,7 @@ pub(crate) fn run(plan: Plan) -> Result<Tally, String> {
 }
 
 /// Why a group is not stable, if it is not.
-async fn unrest(shared: Rc<Shared>, group: usize) -> Option<String> {
+async fn unrest(shared: Rc<MembersShared>, group: usize) -> Option<String> {
     let state = |found: Option<&Group>| found.map(|found| (found.state_name(), found.member_count()));
     let state = shared.look(group, state).await.flatten();
     let image = shared.wire.cluster.image();
@@ -269,7 +269,7 @@ async fn unrest(shared: Rc<Shared>, group: usize) -> Option<String> {
     }
 }
 
-fn wait_until_stable(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), String> {
+fn wait_until_stable(stage: &mut Stage, shared: &Rc<MembersShared>) -> Result<(), String> {
     // A leader with damage takes seconds to hand over.
     stage.world.wait_for_repairs()?;
     let began = stage.world.now;
@@ -289,7 +289,7 @@ fn wait_until_stable(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), Strin
 }
 
 /// Stable groups stay so for longer than a session, and write nothing.
-fn check_quiet(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), String> {
+fn check_quiet(stage: &mut Stage, shared: &Rc<MembersShared>) -> Result<(), String> {
     shared.is_idle.set(true);
     stage.world.runs_plain_clients = false;
     stage.step_for(GROUP_SESSION_MS)?;

@@ -12,7 +12,7 @@ use millrace_net::kafka::{
     },
 };
 
-use super::{LASTING, REBALANCE_MS, STREAMS, Shared, coordinator};
+use super::{LASTING, MembersShared, REBALANCE_MS, STREAMS, coordinator};
 use crate::{heartbeats::Response, plan::Plan, requests};
 
 fn topology(plan: &Plan) -> Topology {
@@ -68,7 +68,7 @@ impl Standbys {
 
 /// As [`heartbeats::send`](crate::heartbeats::send).
 pub(super) async fn send(
-    shared: &Shared,
+    shared: &MembersShared,
     seat: usize,
     heartbeat: Heartbeat,
     standbys: &mut Standbys,

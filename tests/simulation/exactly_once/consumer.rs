@@ -8,7 +8,7 @@ use millrace_engine::{
 };
 use millrace_net::kafka::messages::{FetchRequest, OffsetFetchRequest, fetch::PartitionData};
 
-use super::{CLIENTS, Shared, group_partition, identity, ledger::Found};
+use super::{CLIENTS, ClientsShared, group_partition, identity, ledger::ConsumedRecord};
 use crate::{
     node::TOPIC_NAME,
     requests::{self, FETCH, OFFSET_FETCH},
@@ -28,7 +28,7 @@ fn number(bytes: &[u8]) -> u64 {
 
 /// The records of a response from an offset on, and the next offset. A producer's batches are skipped
 /// from the first offset of its aborted transaction up to its abort marker, as Kafka's clients do.
-pub(crate) fn unpack(given: &PartitionData, from: Offset) -> (Vec<Found>, Offset) {
+pub(crate) fn unpack(given: &PartitionData, from: Offset) -> (Vec<ConsumedRecord>, Offset) {
     let (mut found, mut next, mut batches) = (Vec::new(), from, given.records.as_deref().unwrap_or_default());
     let (mut listed, mut aborting) = (given.aborted_transactions.iter().flatten().peekable(), BTreeSet::new());
     while !batches.is_empty() {
@@ -46,7 +46,7 @@ pub(crate) fn unpack(given: &PartitionData, from: Offset) -> (Vec<Found>, Offset
                     aborting.remove(&info.producer_id);
                 }
             } else if offset >= from {
-                found.push(Found {
+                found.push(ConsumedRecord {
                     offset,
                     key: record.key.map_or(0, number),
                     value: record.value.map(|value| number(value) as usize),
@@ -60,7 +60,7 @@ pub(crate) fn unpack(given: &PartitionData, from: Offset) -> (Vec<Found>, Offset
 }
 
 /// Fetches once from a node, checks the records, and moves the position past them.
-async fn poll(shared: &Shared, node: usize, key: PartitionKey, position: &mut Offset) -> Vec<Found> {
+async fn poll(shared: &ClientsShared, node: usize, key: PartitionKey, position: &mut Offset) -> Vec<ConsumedRecord> {
     let (from, max_bytes) = (*position, 1 + shared.wire.below(20_000) as i32);
     let fetch = FetchRequest {
         isolation_level: READ_COMMITTED,
@@ -83,7 +83,7 @@ async fn poll(shared: &Shared, node: usize, key: PartitionKey, position: &mut Of
 }
 
 /// Follows a partition on any replica, and now and then goes back.
-pub(super) async fn follow(shared: Rc<Shared>, key: PartitionKey) {
+pub(super) async fn follow(shared: Rc<ClientsShared>, key: PartitionKey) {
     let (wire, mut position) = (&shared.wire, Offset(0));
     while !wire.is_closing.get() {
         poll(&shared, wire.any_node(), key, &mut position).await;
@@ -96,7 +96,7 @@ pub(super) async fn follow(shared: Rc<Shared>, key: PartitionKey) {
 }
 
 /// All records of a replica below `end`.
-pub(super) async fn scan(shared: &Shared, node: usize, key: PartitionKey, end: Offset) -> Vec<Found> {
+pub(super) async fn scan(shared: &ClientsShared, node: usize, key: PartitionKey, end: Offset) -> Vec<ConsumedRecord> {
     let (mut all, mut position) = (Vec::new(), Offset(0));
     while position < end {
         all.extend(poll(shared, node, key, &mut position).await);
@@ -105,7 +105,7 @@ pub(super) async fn scan(shared: &Shared, node: usize, key: PartitionKey, end: O
 }
 
 /// Reads the stable offset of a client's group and checks it. False if there is no response.
-pub(super) async fn check_offset(shared: &Shared, client: usize) -> bool {
+pub(super) async fn check_offset(shared: &ClientsShared, client: usize) -> bool {
     let (group, floor) = (identity(client).id, shared.ledger.borrow().committed_offset(client));
     let to = To::Leader(group_partition(&group));
     let fetch = OffsetFetchRequest {
@@ -124,7 +124,7 @@ pub(super) async fn check_offset(shared: &Shared, client: usize) -> bool {
     true
 }
 
-pub(super) async fn follow_offsets(shared: Rc<Shared>) {
+pub(super) async fn follow_offsets(shared: Rc<ClientsShared>) {
     while !shared.wire.is_closing.get() {
         check_offset(&shared, shared.wire.below(CLIENTS as u64) as usize).await;
         shared.wire.sleep(shared.wire.below(10)).await;

@@ -22,7 +22,7 @@ pub(super) struct Transaction {
     verdict: Option<(bool, String)>,
 }
 
-pub(super) struct Written {
+pub(super) struct WrittenRecord {
     /// `None` for a plain record.
     pub(super) transaction: Option<Number>,
     pub(super) partition: PartitionKey,
@@ -34,7 +34,7 @@ pub(super) struct Written {
 
 /// A record as a `read_committed` consumer finds it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Found {
+pub(crate) struct ConsumedRecord {
     pub(crate) offset: Offset,
     pub(crate) key: u64,
     /// Its index in [`Ledger::records`]; `None` for a tombstone.
@@ -46,8 +46,8 @@ pub(crate) struct Found {
 #[derive(Default)]
 pub(super) struct Ledger {
     pub(super) transactions: Vec<Transaction>,
-    pub(super) records: Vec<Written>,
-    found: BTreeMap<(PartitionKey, Offset), Found>,
+    pub(super) records: Vec<WrittenRecord>,
+    found: BTreeMap<(PartitionKey, Offset), ConsumedRecord>,
 }
 
 impl Ledger {
@@ -107,7 +107,7 @@ impl Ledger {
         }
     }
 
-    pub(super) fn read(&mut self, node: usize, partition: PartitionKey, found: Found) -> Result<(), String> {
+    pub(super) fn read(&mut self, node: usize, partition: PartitionKey, found: ConsumedRecord) -> Result<(), String> {
         let witness = || format!("{found:?} of {partition} on node {node}");
         if let Some(value) = found.value {
             self.place(value, found.offset)?;
@@ -150,13 +150,14 @@ impl Ledger {
     }
 
     /// The acknowledged records of a partition that consumers must get, with their indexes.
-    fn due(&self, partition: PartitionKey) -> impl Iterator<Item = (usize, &Written)> {
-        let is_due = move |r: &Written| r.partition == partition && r.transaction.is_none_or(|n| self.is_committed(n));
+    fn due(&self, partition: PartitionKey) -> impl Iterator<Item = (usize, &WrittenRecord)> {
+        let is_due =
+            move |r: &WrittenRecord| r.partition == partition && r.transaction.is_none_or(|n| self.is_committed(n));
         self.records.iter().enumerate().filter(move |(_, r)| is_due(r))
     }
 
     /// Checks that a whole replica has every committed record.
-    pub(super) fn check_log(&self, node: usize, partition: PartitionKey, log: &[Found]) -> Result<(), String> {
+    pub(super) fn check_log(&self, node: usize, partition: PartitionKey, log: &[ConsumedRecord]) -> Result<(), String> {
         let visible: BTreeSet<usize> = log.iter().filter(|f| !f.is_aborted).filter_map(|f| f.value).collect();
         match self.due(partition).find(|(value, _)| !visible.contains(value)) {
             None => Ok(()),
@@ -169,10 +170,15 @@ impl Ledger {
 
     /// Checks the last value of every key in a whole compacted replica. Returns how many keys are
     /// gone without a trace.
-    pub(super) fn check_table(&self, node: usize, partition: PartitionKey, log: &[Found]) -> Result<usize, String> {
+    pub(super) fn check_table(
+        &self,
+        node: usize,
+        partition: PartitionKey,
+        log: &[ConsumedRecord],
+    ) -> Result<usize, String> {
         let mut due: Vec<_> = self.due(partition).collect();
         due.sort_by_key(|(_, record)| record.offset);
-        let last = |(value, r): (usize, &Written)| (r.key, (!r.is_tombstone).then_some(value));
+        let last = |(value, r): (usize, &WrittenRecord)| (r.key, (!r.is_tombstone).then_some(value));
         let expected: BTreeMap<u64, Option<usize>> = due.into_iter().map(last).collect();
         let table: BTreeMap<_, _> = (log.iter().filter(|f| !f.is_aborted).map(|f| (f.key, f.value))).collect();
         for key in expected.keys().chain(table.keys()) {

@@ -38,7 +38,7 @@ use millrace_engine::{Offset, PartitionKey, host::Host};
 use uuid::Uuid;
 
 use self::ledger::Ledger;
-pub(crate) use self::{consumer::unpack, ledger::Found};
+pub(crate) use self::{consumer::unpack, ledger::ConsumedRecord};
 use crate::{
     node::{self, PARTITIONS, TABLE, key},
     plan::Plan,
@@ -103,7 +103,7 @@ pub(crate) fn founding() -> Vec<MetadataRecord> {
 }
 
 /// What all clients share.
-struct Shared {
+struct ClientsShared {
     wire: Rc<Wire>,
     ledger: RefCell<Ledger>,
     /// For each client, its latest process that has fenced the earlier ones.
@@ -112,7 +112,7 @@ struct Shared {
     purged: Cell<usize>,
 }
 
-impl Shared {
+impl ClientsShared {
     fn new(wire: &Rc<Wire>) -> Rc<Self> {
         Rc::new(Self {
             wire: Rc::clone(wire),
@@ -135,7 +135,7 @@ impl Shared {
 
 /// What happened in a history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct HistoryCounts {
     pub(crate) committed: usize,
     pub(crate) aborted: usize,
     pub(crate) excused: usize,
@@ -148,7 +148,7 @@ pub(crate) struct Outcome {
 
 /// The producers and consumers, in a cluster that has the topics of [`founding`].
 pub(crate) struct Transactions {
-    shared: Rc<Shared>,
+    shared: Rc<ClientsShared>,
     /// A node that is about to crash, and when.
     doomed: Option<(usize, i64)>,
     ambushes: usize,
@@ -158,7 +158,7 @@ pub(crate) struct Transactions {
 ///
 /// # Errors
 /// The check that failed.
-pub(crate) fn run(plan: Plan) -> Result<Outcome, String> {
+pub(crate) fn run(plan: Plan) -> Result<HistoryCounts, String> {
     let stage = &mut Stage::new(plan.with(founding()));
     let mut transactions = Transactions::start(&stage.wire);
     stage.wire.cluster.call_faults.is_on.set(true);
@@ -174,7 +174,7 @@ pub(crate) fn run(plan: Plan) -> Result<Outcome, String> {
     transactions.check_end(stage)?;
     stage.world.check_plain_clients()?;
     let ledger = transactions.shared.ledger.borrow();
-    Ok(Outcome {
+    Ok(HistoryCounts {
         committed: ledger.count(true),
         aborted: ledger.count(false),
         excused: ledger.transactions.iter().filter(|t| t.is_excused).count(),
@@ -187,7 +187,7 @@ pub(crate) fn run(plan: Plan) -> Result<Outcome, String> {
 /// Starts the producers alone, in a cluster that has the topics of [`founding`]. Returns their groups, which
 /// commit offsets of the first partition.
 pub(crate) fn start_producers(wire: &Rc<Wire>, clients: usize) -> Vec<String> {
-    let shared = Shared::new(wire);
+    let shared = ClientsShared::new(wire);
     (0..clients).for_each(|client| producer::start(&shared, client, 1, 0));
     shared.spawn(producer::write_plainly);
     (0..clients).map(|client| identity(client).id.to_string()).collect()
@@ -205,7 +205,7 @@ fn stable_end(world: &World, key: PartitionKey) -> Option<Offset> {
 
 impl Transactions {
     pub(crate) fn start(wire: &Rc<Wire>) -> Self {
-        let shared = Shared::new(wire);
+        let shared = ClientsShared::new(wire);
         (0..CLIENTS).for_each(|client| producer::start(&shared, client, 1, 0));
         consumed().for_each(|key| shared.spawn(|shared| consumer::follow(shared, key)));
         shared.spawn(consumer::follow_offsets);

@@ -22,8 +22,8 @@ use millrace_net::kafka::{
 use uuid::Uuid;
 
 use super::{
-    Identity, OFFSETS, Shared, TABLE, coordinator_partition, group_partition, identity,
-    ledger::{Number, Written},
+    ClientsShared, Identity, OFFSETS, TABLE, coordinator_partition, group_partition, identity,
+    ledger::{Number, WrittenRecord},
 };
 use crate::{
     node::{PARTITIONS, TABLE_NAME, TOPIC_NAME, key},
@@ -45,14 +45,18 @@ fn topic_name(partition: PartitionKey) -> &'static str {
 }
 
 /// The records of a batch, which the ledger has from here on, and the index of the first.
-fn new_records(shared: &Shared, transaction: Option<Number>, partition: PartitionKey) -> (Vec<NewRecord>, usize) {
+fn new_records(
+    shared: &ClientsShared,
+    transaction: Option<Number>,
+    partition: PartitionKey,
+) -> (Vec<NewRecord>, usize) {
     let (wire, mut ledger) = (&shared.wire, shared.ledger.borrow_mut());
     let first = ledger.records.len();
     let records = (first..=first + wire.below(2) as usize).map(|value| {
         // Keys fall out of use, so that no later value hides a lost tombstone.
         let key = value as u64 / 40 + wire.below(6);
         let is_tombstone = partition == TABLE && wire.one_in(3);
-        ledger.records.push(Written {
+        ledger.records.push(WrittenRecord {
             transaction,
             partition,
             key,
@@ -73,7 +77,7 @@ fn new_records(shared: &Shared, transaction: Option<Number>, partition: Partitio
 
 /// Sends a batch with these records of the ledger once. `None` if it has to be sent again.
 async fn send(
-    shared: &Shared,
+    shared: &ClientsShared,
     who: &Identity,
     (partition, batch): (PartitionKey, &Bytes),
     values: std::ops::Range<usize>,
@@ -113,7 +117,7 @@ async fn send(
 }
 
 /// Writes plain records to the compacted topic, each until it is acknowledged.
-pub(super) async fn write_plainly(shared: Rc<Shared>) {
+pub(super) async fn write_plainly(shared: Rc<ClientsShared>) {
     let (wire, who, mut sequence) = (&shared.wire, identity(0), 0);
     while !wire.is_closing.get() {
         let (records, first) = new_records(&shared, None, TABLE);
@@ -131,7 +135,7 @@ pub(super) async fn write_plainly(shared: Rc<Shared>) {
 
 /// One process of a transactional producer.
 struct Instance {
-    shared: Rc<Shared>,
+    shared: Rc<ClientsShared>,
     client: usize,
     who: Identity,
     /// Counts the processes of this client.
@@ -144,7 +148,7 @@ struct Instance {
 }
 
 /// Starts a process of a client after a delay.
-pub(super) fn start(shared: &Rc<Shared>, client: usize, generation: u64, delay_ms: u64) {
+pub(super) fn start(shared: &Rc<ClientsShared>, client: usize, generation: u64, delay_ms: u64) {
     let instance = Instance {
         shared: Rc::clone(shared),
         client,

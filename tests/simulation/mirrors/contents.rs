@@ -11,7 +11,7 @@ use millrace_net::kafka::messages::FetchRequest;
 
 use super::sites::{Named, Sites, key_in};
 use crate::{
-    exactly_once::{self, Found},
+    exactly_once::{self, ConsumedRecord},
     requests::{self, FETCH},
     stage::Stage,
     wire::Wire,
@@ -30,7 +30,7 @@ pub(super) struct Contents {
     /// Batches with records, and markers, by their last offsets.
     batches: BTreeMap<Offset, Bytes>,
     /// The records that a `read_committed` consumer gets.
-    pub(super) records: BTreeMap<Offset, Found>,
+    pub(super) records: BTreeMap<Offset, ConsumedRecord>,
 }
 
 /// The end of a partition whose replicas have committed all of it, and have no open transaction.
@@ -177,7 +177,7 @@ impl Contents {
             self.check_one_history(source)?;
             return Err(format!("the batches at offset {at} differ"));
         }
-        let is_foreign = |(offset, record): &(&Offset, &Found)| match source.records.get(offset) {
+        let is_foreign = |(offset, record): &(&Offset, &ConsumedRecord)| match source.records.get(offset) {
             Some(theirs) => theirs != *record,
             None => !is_compacted,
         };

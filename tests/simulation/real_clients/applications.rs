@@ -10,7 +10,7 @@ use millrace_client::{
 };
 
 use super::{
-    COPIES_NAME, Mistake, Shared,
+    ApplicationsShared, COPIES_NAME, Mistake,
     ledger::{Id, Topic, Verdict},
     sockets::Driven,
 };
@@ -39,7 +39,7 @@ pub(super) trait Application {
 
 /// A producer's process.
 struct Process {
-    shared: Rc<Shared>,
+    shared: Rc<ApplicationsShared>,
     driven: Driven<ProducerMachine>,
     number: usize,
     /// Records of the input whose fate is not known yet.
@@ -47,7 +47,7 @@ struct Process {
 }
 
 impl Process {
-    fn start(shared: &Rc<Shared>, transactional_id: Option<&str>) -> Self {
+    fn start(shared: &Rc<ApplicationsShared>, transactional_id: Option<&str>) -> Self {
         let around = &shared.around;
         let mut config = ProducerConfig::default()
             .linger(Duration::from_millis(around.below(3) * 5))
@@ -112,7 +112,7 @@ impl Process {
 pub(super) struct Writer(Process);
 
 impl Writer {
-    pub(super) fn new(shared: &Rc<Shared>) -> Self {
+    pub(super) fn new(shared: &Rc<ApplicationsShared>) -> Self {
         Self(Process::start(shared, None))
     }
 }
@@ -156,7 +156,7 @@ struct Transactor {
 }
 
 impl Transactor {
-    fn new(shared: &Rc<Shared>, id: String) -> Self {
+    fn new(shared: &Rc<ApplicationsShared>, id: String) -> Self {
         Self {
             process: Process::start(shared, Some(&id)),
             id,
@@ -200,7 +200,7 @@ pub(super) struct TransactionalWriter {
 }
 
 impl TransactionalWriter {
-    pub(super) fn new(shared: &Rc<Shared>) -> Self {
+    pub(super) fn new(shared: &Rc<ApplicationsShared>) -> Self {
         Self {
             transactor: Transactor::new(shared, "writer".into()),
             number: None,
@@ -247,7 +247,7 @@ impl Application for TransactionalWriter {
     }
 }
 
-fn consumer(shared: &Shared, topic: Topic, config: ConsumerConfig) -> Driven<ConsumerMachine> {
+fn consumer(shared: &ApplicationsShared, topic: Topic, config: ConsumerConfig) -> Driven<ConsumerMachine> {
     let around = &shared.around;
     let size = [600, 100_000][around.below(2) as usize];
     let config = config
@@ -285,8 +285,8 @@ fn records(mut batch: Batch) -> Result<Vec<(i64, Id, Vec<u8>)>, String> {
 }
 
 /// Reads all partitions of a topic without a group. It goes back, pauses partitions, and is slow.
-pub(super) struct Reader {
-    shared: Rc<Shared>,
+pub(super) struct TopicReader {
+    shared: Rc<ApplicationsShared>,
     consumer: Driven<ConsumerMachine>,
     topic: Topic,
     /// Where the next record is expected.
@@ -296,8 +296,8 @@ pub(super) struct Reader {
     busy_ms: u64,
 }
 
-impl Reader {
-    pub(super) fn new(shared: &Rc<Shared>, topic: Topic) -> Self {
+impl TopicReader {
+    pub(super) fn new(shared: &Rc<ApplicationsShared>, topic: Topic) -> Self {
         let mut consumer = consumer(shared, topic, ConsumerConfig::new());
         let all = (0..PARTITIONS as i32).map(|index| (TopicPartition::new(name_of(topic), index), Seek::Start));
         consumer.machine.assign(all).expect("it has no group");
@@ -340,7 +340,7 @@ impl Reader {
     }
 }
 
-impl Application for Reader {
+impl Application for TopicReader {
     fn step(&mut self) -> Result<(), String> {
         self.disturb()
             .map_err(|error| format!("a consumer refuses a call: {error}"))?;
@@ -376,7 +376,7 @@ impl Application for Reader {
 /// A member of a group that copies the input exactly once. It dies, and stands still until the group
 /// has gone on without it.
 pub(super) struct Copier {
-    shared: Rc<Shared>,
+    shared: Rc<ApplicationsShared>,
     consumer: Driven<ConsumerMachine>,
     transactor: Transactor,
     /// The open transaction has input.
@@ -385,7 +385,7 @@ pub(super) struct Copier {
 }
 
 impl Copier {
-    pub(super) fn new(shared: &Rc<Shared>, id: String) -> Self {
+    pub(super) fn new(shared: &Rc<ApplicationsShared>, id: String) -> Self {
         let config = ConsumerConfig::new()
             .group("copiers")
             .assignors([shared.assignor])

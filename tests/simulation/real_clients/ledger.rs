@@ -25,7 +25,7 @@ pub(super) enum Verdict {
     Committed,
 }
 
-struct Written {
+struct WrittenRecord {
     /// The process that wrote it.
     producer: usize,
     transaction: Option<usize>,
@@ -36,7 +36,7 @@ struct Written {
 
 #[derive(Default)]
 pub(super) struct Ledger {
-    records: Vec<Written>,
+    records: Vec<WrittenRecord>,
     pub(super) transactions: Vec<Verdict>,
     /// For each topic and partition, the records that any consumer has read, by offset.
     logs: [[BTreeMap<i64, Id>; PARTITIONS as usize]; 2],
@@ -51,7 +51,7 @@ impl Ledger {
 
     /// A producer has taken the record [`next_id`](Self::next_id).
     pub(super) fn write(&mut self, producer: usize, transaction: Option<usize>, partition: usize) {
-        self.records.push(Written {
+        self.records.push(WrittenRecord {
             producer,
             transaction,
             partition,

@@ -32,7 +32,7 @@ use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
 use self::{
-    applications::{Application, Copier, Reader, TransactionalWriter, Writer},
+    applications::{Application, Copier, TopicReader, TransactionalWriter, Writer},
     ledger::{Ledger, Topic, Verdict},
     sockets::Surroundings,
 };
@@ -62,7 +62,7 @@ pub(crate) enum Mistake {
 
 /// What happened in a history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct HistoryCounts {
     pub(crate) acknowledged: usize,
     pub(crate) committed: usize,
     pub(crate) aborted: usize,
@@ -73,7 +73,7 @@ pub(crate) struct Outcome {
 }
 
 /// What all applications share.
-struct Shared {
+struct ApplicationsShared {
     around: Rc<Surroundings>,
     ledger: RefCell<Ledger>,
     mistake: Mistake,
@@ -87,9 +87,9 @@ struct Shared {
 
 struct History {
     world: World,
-    shared: Rc<Shared>,
+    shared: Rc<ApplicationsShared>,
     /// Reads the input.
-    reader: Reader,
+    reader: TopicReader,
     others: Vec<Box<dyn Application>>,
 }
 
@@ -108,7 +108,7 @@ fn founding() -> Vec<MetadataRecord> {
 ///
 /// # Errors
 /// The check that failed.
-pub(crate) fn run(plan: Plan, mistake: Mistake) -> Result<Outcome, String> {
+pub(crate) fn run(plan: Plan, mistake: Mistake) -> Result<HistoryCounts, String> {
     // Version 1 cannot tell a late marker from one of the next transaction (KIP-890), so its histories
     // have only the faults of clients.
     let transaction_version = if plan.seed.is_multiple_of(4) { 1 } else { 2 };
@@ -131,7 +131,7 @@ pub(crate) fn run(plan: Plan, mistake: Mistake) -> Result<Outcome, String> {
     history.world.check_plain_clients()?;
     let ledger = shared.ledger.borrow();
     ledger.check_end()?;
-    Ok(Outcome {
+    Ok(HistoryCounts {
         acknowledged: ledger.acknowledged(),
         committed: ledger.count(Verdict::Committed),
         aborted: ledger.count(Verdict::NotCommitted),
@@ -145,7 +145,7 @@ impl History {
     fn new(plan: Plan, mistake: Mistake, transaction_version: i16) -> Self {
         let (seed, world) = (plan.seed, World::new(plan.with(founding())));
         let around = Surroundings::new(seed ^ 0xc1, &world.cluster);
-        let shared = Rc::new(Shared {
+        let shared = Rc::new(ApplicationsShared {
             assignor: [Assignor::Range, Assignor::CooperativeSticky][around.below(2) as usize],
             around,
             ledger: RefCell::default(),
@@ -155,13 +155,13 @@ impl History {
             is_closing: Cell::new(false),
         });
         Self {
-            reader: Reader::new(&shared, Topic::Input),
+            reader: TopicReader::new(&shared, Topic::Input),
             others: vec![
                 Box::new(Writer::new(&shared)),
                 Box::new(TransactionalWriter::new(&shared)),
                 Box::new(Copier::new(&shared, "copier-0".into())),
                 Box::new(Copier::new(&shared, "copier-1".into())),
-                Box::new(Reader::new(&shared, Topic::Copies)),
+                Box::new(TopicReader::new(&shared, Topic::Copies)),
             ],
             world,
             shared,

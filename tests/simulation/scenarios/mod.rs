@@ -69,9 +69,9 @@ use crate::{
 
 /// The log lines of all three brokers. Each names its node.
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
+struct LogLines(Arc<Mutex<Vec<u8>>>);
 
-impl io::Write for Log {
+impl io::Write for LogLines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         // The test harness shows the lines of a test that fails.
         print!("{}", String::from_utf8_lossy(line));
@@ -86,7 +86,7 @@ impl io::Write for Log {
 /// Three brokers that have started. Its methods panic at a violation, and at a wait that does not end.
 struct Scene {
     stage: Stage,
-    log: Log,
+    log: LogLines,
     _logging: DefaultGuard,
 }
 
@@ -118,7 +118,7 @@ impl Scene {
         // the result. A history on another thread would then hide the scene's log lines.
         static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(NoSubscriber::new()));
         LazyLock::force(&SECOND);
-        let log = Log::default();
+        let log = LogLines::default();
         let writer = log.clone();
         let logging = tracing_subscriber::fmt().with_ansi(false).with_timer(LogPrefix);
         // Scripts look for lines of the level `info`.
@@ -168,7 +168,7 @@ impl Scene {
     }
 
     /// Reads a partition from its leader, and retries until it has all committed records.
-    fn read(&mut self, key: PartitionKey) -> logs::Log {
+    fn read(&mut self, key: PartitionKey) -> logs::CommittedLog {
         self.run(async move |wire| logs::read(wire, key).await)
     }
 

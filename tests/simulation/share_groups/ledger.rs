@@ -14,7 +14,7 @@ use millrace_records::Record;
 use super::{DEFAULTS, DELIVERY_LIMITS, GROUPS, producers::is_aborted};
 use crate::{
     cluster::Cluster,
-    logs::{self, Log},
+    logs::{self, CommittedLog},
     node::{LOCK_MS, TABLE, TABLE_NAME, key},
     tally::Tally,
 };
@@ -294,7 +294,7 @@ impl Ledger {
     }
 
     /// Checks the records that a partition has kept, once the dead letters are noted.
-    pub(super) fn check_end(&mut self, key: PartitionKey, log: &Log) -> Result<(), String> {
+    pub(super) fn check_end(&mut self, key: PartitionKey, log: &CommittedLog) -> Result<(), String> {
         let start = self.deleted_below.get(&key).copied().unwrap_or_default();
         let mut kept: BTreeMap<Offset, &Record> = log.records.iter().map(|(at, record)| (*at, record)).collect();
         self.tally.add("records deleted", log.start.0 as usize);

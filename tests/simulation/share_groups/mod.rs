@@ -105,14 +105,14 @@ pub(crate) fn letters_and_settings() -> Vec<MetadataRecord> {
 }
 
 /// What all clients share.
-struct Shared {
+struct ClientsShared {
     wire: Rc<Wire>,
     ledger: RefCell<Ledger>,
     /// The producers begin no append from this time on, ms.
     produces_until: Cell<i64>,
 }
 
-impl Shared {
+impl ClientsShared {
     fn check(&self, check: impl FnOnce(&mut Ledger, i64) -> Result<(), String>) {
         let cluster = &self.wire.cluster;
         let mut members = cluster.nodes().filter_map(|node| cluster.serving(node));
@@ -174,7 +174,7 @@ fn run_with(plan: Plan, ledger: Ledger) -> Result<Tally, String> {
 
 /// The producers and workers, in a cluster that has the table, the internal topics and [`letters_and_settings`].
 pub(crate) struct ShareGroups {
-    shared: Rc<Shared>,
+    shared: Rc<ClientsShared>,
     /// The channel closes when the producers have ended.
     producers: flume::Receiver<()>,
     faults: CoordinatorFaults,
@@ -186,7 +186,7 @@ impl ShareGroups {
     }
 
     fn start_with(wire: &Rc<Wire>, ledger: Ledger) -> Self {
-        let shared = Rc::new(Shared {
+        let shared = Rc::new(ClientsShared {
             wire: Rc::clone(wire),
             ledger: RefCell::new(ledger),
             produces_until: Cell::new(i64::MAX),
@@ -229,7 +229,7 @@ impl Workload for ShareGroups {
 }
 
 /// Waits until the stored start offsets of both groups are the ends of the partitions.
-async fn drain(shared: Rc<Shared>) {
+async fn drain(shared: Rc<ClientsShared>) {
     let wire = &shared.wire;
     for key in consumed() {
         let mut end = logs::read(wire, key).await.end;
@@ -254,7 +254,7 @@ async fn drain(shared: Rc<Shared>) {
 }
 
 /// All brokers crash, and the workers go on fetching.
-fn check_nothing_returns(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), String> {
+fn check_nothing_returns(stage: &mut Stage, shared: &Rc<ClientsShared>) -> Result<(), String> {
     shared.ledger.borrow_mut().is_drained = true;
     stage.wire.cluster.nodes().for_each(|node| stage.world.crash(node));
     stage.heal()?;
@@ -264,7 +264,7 @@ fn check_nothing_returns(stage: &mut Stage, shared: &Rc<Shared>) -> Result<(), S
     stage.finish("the start offsets are still the log ends", drain(Rc::clone(shared)))
 }
 
-async fn check_logs(shared: Rc<Shared>) {
+async fn check_logs(shared: Rc<ClientsShared>) {
     let image = shared.wire.cluster.image();
     let own = [own_topic(TOPIC_NAME), own_topic(TABLE_NAME)];
     let own = own
@@ -285,7 +285,7 @@ async fn check_logs(shared: Rc<Shared>) {
 }
 
 /// Moves a start offset back, while the partition's leader has the state in memory.
-async fn check_alter(shared: Rc<Shared>) {
+async fn check_alter(shared: Rc<ClientsShared>) {
     let (wire, key) = (&shared.wire, key(1));
     let end = logs::read(wire, key).await.end.0;
     if end == 0 {

@@ -12,7 +12,7 @@ use millrace_engine::{
 };
 use millrace_records::Record;
 
-use super::Shared;
+use super::ClientsShared;
 use crate::{
     cluster::Member,
     logs::{self, leader_epoch},
@@ -34,7 +34,7 @@ pub(super) fn is_aborted(record: &Record) -> bool {
         .is_some_and(|value| value.starts_with(ABORTED.as_bytes()))
 }
 
-fn new_records(shared: &Shared, prefix: &str) -> Vec<NewRecord> {
+fn new_records(shared: &ClientsShared, prefix: &str) -> Vec<NewRecord> {
     let wire = &shared.wire;
     let record = |_| NewRecord {
         key: Some(wire.below(8).to_string().into()),
@@ -44,14 +44,14 @@ fn new_records(shared: &Shared, prefix: &str) -> Vec<NewRecord> {
     (0..=wire.below(6)).map(record).collect()
 }
 
-async fn send(shared: &Shared, key: PartitionKey, batch: Bytes) -> bool {
+async fn send(shared: &ClientsShared, key: PartitionKey, batch: Bytes) -> bool {
     let produce = requests::produce([(key, batch)], PATIENCE_MS as i32);
     let response = shared.wire.request(To::Leader(key), PRODUCE, &produce).await;
     response.is_some_and(|response| requests::produced(&response, key).is_ok())
 }
 
 /// Starts the producers. The channel closes when their last appends have ended.
-pub(super) fn start(shared: &Rc<Shared>) -> flume::Receiver<()> {
+pub(super) fn start(shared: &Rc<ClientsShared>) -> flume::Receiver<()> {
     let (running, ended) = flume::bounded(0);
     let both = future::zip(write_plainly(Rc::clone(shared)), write_transactions(Rc::clone(shared)));
     shared.wire.spawn(async move {
@@ -61,7 +61,7 @@ pub(super) fn start(shared: &Rc<Shared>) -> flume::Receiver<()> {
     ended
 }
 
-async fn write_plainly(shared: Rc<Shared>) {
+async fn write_plainly(shared: Rc<ClientsShared>) {
     let wire = &shared.wire;
     while wire.now() < shared.produces_until.get() {
         let key = match wire.below(u64::from(PARTITIONS) + 1) as u32 {
@@ -84,7 +84,7 @@ async fn write_plainly(shared: Rc<Shared>) {
 
 /// Deletes about as many records as were written, so the log start offset now and then overtakes
 /// the workers.
-fn delete_oldest(shared: &Rc<Shared>, key: PartitionKey) {
+fn delete_oldest(shared: &Rc<ClientsShared>, key: PartitionKey) {
     let Some(start) = shared.wire.cluster.log_start(key) else {
         return;
     };
@@ -99,7 +99,7 @@ fn delete_oldest(shared: &Rc<Shared>, key: PartitionKey) {
 }
 
 /// Writes its batches and markers inside the leader, since the transaction coordinator has histories of its own.
-async fn write_transactions(shared: Rc<Shared>) {
+async fn write_transactions(shared: Rc<ClientsShared>) {
     let (wire, key, mut epoch) = (&shared.wire, key(TRANSACTIONAL), 0);
     while wire.now() < shared.produces_until.get() {
         let (outcome, prefix) = [(Outcome::Commit, ""), (Outcome::Abort, ABORTED)][wire.below(2) as usize];

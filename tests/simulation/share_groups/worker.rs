@@ -15,7 +15,7 @@ use millrace_engine::{Offset, PartitionKey, host::Host};
 use millrace_net::kafka::{errors::ResponseError, messages::share_fetch::PartitionData};
 
 use super::{
-    GROUPS, Shared, coordinator,
+    ClientsShared, GROUPS, coordinator,
     ledger::{Answer, Leadership, Request},
     session::{self, Session},
 };
@@ -29,7 +29,7 @@ use crate::{
 };
 
 struct Worker {
-    shared: Rc<Shared>,
+    shared: Rc<ClientsShared>,
     group: usize,
     heartbeat: Heartbeat,
     heartbeat_due: i64,
@@ -40,7 +40,7 @@ struct Worker {
 }
 
 /// Runs one process after another.
-pub(super) async fn run(shared: Rc<Shared>, group: usize) {
+pub(super) async fn run(shared: Rc<ClientsShared>, group: usize) {
     let wire = &shared.wire;
     while !wire.is_closing.get() {
         let mut worker = Worker {
@@ -108,7 +108,8 @@ impl Worker {
         }
         let is_there = |other: &PartitionKey| *other == key || wire.cluster.leader_of(*other) == Some(node);
         let keys = self.partitions.iter().copied().filter(is_there).collect();
-        let fetching = async move |shared: &Shared, session: &mut Session| fetch(shared, session, group, keys).await;
+        let fetching =
+            async move |shared: &ClientsShared, session: &mut Session| fetch(shared, session, group, keys).await;
         for (key, delivery) in self.call(node, fetching).await.unwrap_or_default() {
             if !self.work(node, key, &delivery).await {
                 return;
@@ -121,7 +122,7 @@ impl Worker {
     async fn call<T: 'static>(
         &mut self,
         node: usize,
-        request: impl AsyncFnOnce(&Shared, &mut Session) -> Option<T> + 'static,
+        request: impl AsyncFnOnce(&ClientsShared, &mut Session) -> Option<T> + 'static,
     ) -> Option<T> {
         let mut session = self.sessions.remove(&node)?;
         let (holder, connection) = (session.holder, Rc::clone(&session.connection));
@@ -189,7 +190,7 @@ impl Worker {
             return true;
         }
         let group = self.group;
-        let acknowledging = async move |shared: &Shared, session: &mut Session| {
+        let acknowledging = async move |shared: &ClientsShared, session: &mut Session| {
             acknowledge(shared, session, (group, key), verdicts).await
         };
         self.call(node, acknowledging).await.is_some()
@@ -210,7 +211,7 @@ impl Worker {
 
 /// Ends a session. A broker that has died releases nothing: its successor drops the locks. One that runs closes the
 /// connections of a core that a pin reserves, which also ends their sessions.
-fn hang_up(shared: &Shared, connection: &Connection, holder: Holder) {
+fn hang_up(shared: &ClientsShared, connection: &Connection, holder: Holder) {
     let cluster = &shared.wire.cluster;
     if !connection.is_closed() || cluster.plan.has_pins && cluster.serving(connection.node).is_some() {
         shared.ledger.borrow_mut().part(holder);
@@ -219,7 +220,7 @@ fn hang_up(shared: &Shared, connection: &Connection, holder: Holder) {
 }
 
 /// A request as it is sent. `None` if the broker has died.
-fn begin(shared: &Shared, session: &Session, group: usize, key: PartitionKey) -> Option<Request> {
+fn begin(shared: &ClientsShared, session: &Session, group: usize, key: PartitionKey) -> Option<Request> {
     let (cluster, node) = (&shared.wire.cluster, session.connection.node);
     let member = cluster.replica(node, key).or_else(|| cluster.serving(node))?;
     Some(Request {
@@ -238,7 +239,7 @@ fn begin(shared: &Shared, session: &Session, group: usize, key: PartitionKey) ->
 }
 
 async fn fetch(
-    shared: &Shared,
+    shared: &ClientsShared,
     session: &mut Session,
     group: usize,
     keys: BTreeSet<PartitionKey>,
@@ -269,7 +270,7 @@ async fn fetch(
 }
 
 async fn acknowledge(
-    shared: &Shared,
+    shared: &ClientsShared,
     session: &mut Session,
     (group, key): (usize, PartitionKey),
     verdicts: Vec<(Offset, Verdict)>,

@@ -1,6 +1,6 @@
 //! Share state is the same after any cut.
 
-use millrace_cluster::share::state::{DeliveryState, StateBatch, StateError, Stored, Update};
+use millrace_cluster::share::state::{DeliveryState, StateBatch, StateError, StoredState, Update};
 use millrace_engine::{LeaderEpoch, PartitionKey};
 
 use super::{Bench, remains};
@@ -61,7 +61,7 @@ async fn change_all(member: Member) {
     assert_eq!(store.delete(GROUPS[1], &keys[1..]).await, [Ok(()), Ok(())]);
 }
 
-async fn read_all(member: Member) -> Vec<Result<Stored, StateError>> {
+async fn read_all(member: Member) -> Vec<Result<StoredState, StateError>> {
     let mut all = Vec::new();
     for group in GROUPS {
         for key in (0..PARTITIONS).map(key) {

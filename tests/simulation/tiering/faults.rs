@@ -20,7 +20,7 @@ const AMBUSH_MS: i64 = 1_000;
 
 /// Where in an upload its node crashes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Step {
+pub(super) enum CrashPoint {
     /// The request arrives later, or never.
     BeforePut,
     /// The node has no response yet.
@@ -30,11 +30,11 @@ pub(super) enum Step {
     AfterCommit,
 }
 
-pub(super) const STEPS: [(Step, &str); 4] = [
-    (Step::BeforePut, "crashes before a PUT"),
-    (Step::AfterPut, "crashes after a PUT"),
-    (Step::BeforeCommit, "crashes before a commit"),
-    (Step::AfterCommit, "crashes after a commit"),
+pub(super) const STEPS: [(CrashPoint, &str); 4] = [
+    (CrashPoint::BeforePut, "crashes before a PUT"),
+    (CrashPoint::AfterPut, "crashes after a PUT"),
+    (CrashPoint::BeforeCommit, "crashes before a commit"),
+    (CrashPoint::AfterCommit, "crashes after a commit"),
 ];
 
 #[derive(Clone, Copy, Debug)]
@@ -45,12 +45,12 @@ pub(super) enum Damage {
 }
 
 struct Ambush {
-    step: (Step, &'static str),
+    step: (CrashPoint, &'static str),
     until: i64,
     /// The node and the object of the first upload since it was laid.
     victim: Option<(usize, String)>,
     /// The last step whose beginning the bucket has seen.
-    reached: Step,
+    reached: CrashPoint,
 }
 
 #[derive(Default)]
@@ -70,8 +70,10 @@ impl Faults {
             (Event::Begun { node, name }, None) if cluster.bucket.sent.borrow()[&name].has_batches() => {
                 ambush.victim = Some((node, name));
             }
-            (Event::Stored(name), Some((_, wanted))) if name == *wanted => ambush.reached = Step::AfterPut,
-            (Event::Acknowledged(name), Some((_, wanted))) if name == *wanted => ambush.reached = Step::BeforeCommit,
+            (Event::Stored(name), Some((_, wanted))) if name == *wanted => ambush.reached = CrashPoint::AfterPut,
+            (Event::Acknowledged(name), Some((_, wanted))) if name == *wanted => {
+                ambush.reached = CrashPoint::BeforeCommit
+            }
             _ => {}
         }
     }
@@ -128,12 +130,12 @@ impl World {
     }
 
     /// The node that uploads next crashes at this step.
-    pub(super) fn lay_ambush(&mut self, step: (Step, &'static str)) {
+    pub(super) fn lay_ambush(&mut self, step: (CrashPoint, &'static str)) {
         self.store_watch.faults.ambush = Some(Ambush {
             step,
             until: self.now + AMBUSH_MS,
             victim: None,
-            reached: Step::BeforePut,
+            reached: CrashPoint::BeforePut,
         });
     }
 
@@ -241,11 +243,11 @@ impl World {
         let (ambush, bucket) = (self.store_watch.faults.ambush.as_ref()?, &self.cluster.bucket);
         let ((step, event), (node, name)) = (ambush.step, ambush.victim.clone()?);
         let reached = match self.store_watch.is_named(&name) {
-            true => Step::AfterCommit,
+            true => CrashPoint::AfterCommit,
             false => ambush.reached,
         };
         // A commit takes some milliseconds, and the crash comes in any of them.
-        if reached != step || step == Step::BeforeCommit && bucket.below(2) == 0 {
+        if reached != step || step == CrashPoint::BeforeCommit && bucket.below(2) == 0 {
             return None;
         }
         self.store_watch.faults.ambush = None;

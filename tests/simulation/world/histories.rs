@@ -27,7 +27,7 @@ pub(crate) enum Mistake {
 
 /// What happened in a history.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct HistoryCounts {
     pub(crate) acknowledged: usize,
     /// Offsets that were committed, and reads of offsets that got a response.
     pub(crate) commits: usize,
@@ -54,7 +54,7 @@ fn strike(world: &mut World, ms: i64) -> Result<(), String> {
 ///
 /// # Errors
 /// The check that failed.
-pub(crate) fn run(plan: Plan, mistake: Mistake) -> Result<Outcome, String> {
+pub(crate) fn run(plan: Plan, mistake: Mistake) -> Result<HistoryCounts, String> {
     let mut world = World::new(plan);
     world.elects_uncleanly = mistake == Mistake::UncleanElections;
     strike(&mut world, FAULTS_MS)?;
@@ -65,7 +65,7 @@ pub(crate) fn run(plan: Plan, mistake: Mistake) -> Result<Outcome, String> {
     world.cluster.network.cut(0, 2);
     world.cluster.network.cut(1, 2);
     world.compare_logs(RECONNECTION_MS)?;
-    Ok(Outcome {
+    Ok(HistoryCounts {
         acknowledged: world.clients.acknowledged.get(),
         commits: world.groups.commits.get(),
         reads: world.groups.reads.get(),

@@ -12,7 +12,7 @@ use rdkafka::{
 };
 use rkyv::{api::high, rancor, util::AlignedVec};
 
-use super::{ArchivedOrder, Job, LINGER, Order, PARTITIONS, Reader, STRIDE, Writer};
+use super::{ArchivedOrder, Job, LINGER, Order, PARTITIONS, STRIDE, TopicReader, Writer};
 use crate::{
     Outcome,
     features::client::PATIENCE,
@@ -24,11 +24,11 @@ const PAUSE: Duration = Duration::from_micros(500);
 
 /// The first record's error, if any has failed.
 #[derive(Default)]
-struct Failure(OnceLock<KafkaError>);
+struct FirstFailure(OnceLock<KafkaError>);
 
-impl ClientContext for Failure {}
+impl ClientContext for FirstFailure {}
 
-impl ProducerContext for Failure {
+impl ProducerContext for FirstFailure {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
@@ -39,7 +39,7 @@ impl ProducerContext for Failure {
 }
 
 pub(super) struct Writing {
-    producer: BaseProducer<Failure>,
+    producer: BaseProducer<FirstFailure>,
     buffer: AlignedVec,
 }
 
@@ -61,7 +61,7 @@ impl Writer for Writing {
             .set("enable.idempotence", "true")
             .set("linger.ms", LINGER.as_millis().to_string())
             .set("delivery.timeout.ms", PATIENCE.as_millis().to_string())
-            .create_with_context(Failure::default())?;
+            .create_with_context(FirstFailure::default())?;
         Ok(Self {
             producer,
             buffer: AlignedVec::new(),
@@ -97,7 +97,7 @@ pub(super) struct Reading {
     buffer: AlignedVec,
 }
 
-impl Reader for Reading {
+impl TopicReader for Reading {
     fn connect(job: Job<'_>) -> Outcome<Self> {
         let mut config = config(job.address);
         // By default it stops fetching for a second whenever its queue is full.

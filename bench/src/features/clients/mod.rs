@@ -27,7 +27,7 @@ const SIZES: [usize; 2] = [100, 1000];
 
 /// Options of `clients`.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct ClientsOptions {
     #[command(flatten)]
     common: Common,
     /// Rounds after each start that do not count, so that a JVM has compiled the code that it runs.
@@ -115,7 +115,7 @@ trait Writer: Sized {
 }
 
 /// A client's consumer of all partitions, from their start.
-trait Reader: Sized {
+trait TopicReader: Sized {
     fn connect(job: Job<'_>) -> Outcome<Self>;
     /// Returns the quantity of the next order.
     fn next_quantity(&mut self) -> Outcome<u32>;
@@ -137,7 +137,7 @@ fn write<W: Writer>(job: Job<'_>, mut order: Order) -> Outcome<Cost> {
 }
 
 /// Reads `count` records after the first, or for the job's time if that is shorter.
-fn read<R: Reader>(job: Job<'_>, count: u64) -> Outcome<Cost> {
+fn read<R: TopicReader>(job: Job<'_>, count: u64) -> Outcome<Cost> {
     let mut reader = R::connect(job)?;
     reader.next_quantity()?;
     let (watch, mut records, mut quantity) = (Stopwatch::start(), 0_u64, 0);
@@ -151,7 +151,7 @@ fn read<R: Reader>(job: Job<'_>, count: u64) -> Outcome<Cost> {
     Ok(watch.stop(records))
 }
 
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &ClientsOptions) -> Outcome<()> {
     super::run(&options.common, "clients", |subject| {
         for round in 0..options.warm_up_rounds + options.common.rounds {
             for bytes in SIZES {

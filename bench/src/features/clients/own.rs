@@ -2,7 +2,7 @@
 
 use millrace_client::{Config, Consumer, ConsumerConfig, Producer, ProducerConfig, producer::Record};
 
-use super::{Job, LINGER, Order, Reader, Writer};
+use super::{Job, LINGER, Order, TopicReader, Writer};
 use crate::{Outcome, features::client::PATIENCE};
 
 pub(super) struct Writing(Producer<Order>);
@@ -25,7 +25,7 @@ impl Writer for Writing {
 
 pub(super) struct Reading(Consumer<Order>);
 
-impl Reader for Reading {
+impl TopicReader for Reading {
     fn connect(job: Job<'_>) -> Outcome<Self> {
         let mut consumer = Consumer::new(&Config::new(job.address), ConsumerConfig::new())?;
         consumer.subscribe([job.topic])?;

@@ -20,7 +20,7 @@ use millrace_net::kafka::messages::{
     create_topics::{CreatableReplicaAssignment, CreatableTopic},
 };
 
-use super::{Options, coordinators::Coordinators, crew::Crew, member::Member, owners::Owners};
+use super::{GroupsOptions, coordinators::Coordinators, crew::Crew, member::WireMember, owners::Owners};
 use crate::{
     Outcome,
     features::{
@@ -89,7 +89,7 @@ impl Group {
     }
 
     /// Sends a member's heartbeat, and notes what it then owns.
-    fn heartbeat(&self, coordinators: &mut Coordinators, (number, member): &mut (usize, Member)) -> Outcome<()> {
+    fn heartbeat(&self, coordinators: &mut Coordinators, (number, member): &mut (usize, WireMember)) -> Outcome<()> {
         if let Some(earlier) = member.heartbeat(coordinators)? {
             self.owners.release(*number, self.numbers(&earlier)?);
             self.owners.take(*number, self.numbers(&member.owned)?)?;
@@ -99,7 +99,7 @@ impl Group {
     }
 
     /// Sends the heartbeats that are due.
-    fn tend(&self, coordinators: &mut Coordinators, members: &mut [(usize, Member)]) -> Outcome<()> {
+    fn tend(&self, coordinators: &mut Coordinators, members: &mut [(usize, WireMember)]) -> Outcome<()> {
         for member in members {
             while member.1.due <= Instant::now() {
                 self.heartbeat(coordinators, member)?;
@@ -159,8 +159,8 @@ struct Watch<'a> {
     group: &'a Group,
     crew: &'a Crew,
     coordinators: Coordinators,
-    joined: Vec<(usize, Member)>,
-    bystander: (Coordinators, Member),
+    joined: Vec<(usize, WireMember)>,
+    bystander: (Coordinators, WireMember),
 }
 
 impl Watch<'_> {
@@ -172,7 +172,10 @@ impl Watch<'_> {
             group.tend(&mut self.coordinators, &mut self.joined)?;
             Ok(Instant::now() >= rested)
         })?;
-        let mut member = (group.members + self.joined.len(), Member::new(&group.id, &group.topics));
+        let mut member = (
+            group.members + self.joined.len(),
+            WireMember::new(&group.id, &group.topics),
+        );
         member.1.assignor = assignor.map(ByteString::from_static);
         let epoch = group.epoch.load(Ordering::Acquire);
         let (took, stall) = thread::scope(|scope| {
@@ -229,7 +232,7 @@ impl Watch<'_> {
     }
 }
 
-pub(super) fn run(subject: &mut Subject, options: &Options) -> Outcome<()> {
+pub(super) fn run(subject: &mut Subject, options: &GroupsOptions) -> Outcome<()> {
     let topics = measure(subject, options);
     // No workload follows, and Kafka's orderly shutdown would wait for the absent broker.
     subject.running.kill_all();
@@ -240,10 +243,10 @@ pub(super) fn run(subject: &mut Subject, options: &Options) -> Outcome<()> {
 }
 
 /// Returns the topics that it has created.
-fn measure(subject: &mut Subject, options: &Options) -> Outcome<Vec<ByteString>> {
+fn measure(subject: &mut Subject, options: &GroupsOptions) -> Outcome<Vec<ByteString>> {
     let address = &subject.broker.address.clone();
     let other_topic = subject.create_topic(1)?;
-    let other_member = || Member::new(&unique_name(), &Arc::from([other_topic.clone()]));
+    let other_member = || WireMember::new(&unique_name(), &Arc::from([other_topic.clone()]));
     // This creates the offsets topic before Kafka could place it on the absent broker.
     other_member().heartbeat(&mut Coordinators::new(address)?)?;
     let absent = match &subject.target {
@@ -260,7 +263,9 @@ fn measure(subject: &mut Subject, options: &Options) -> Outcome<Vec<ByteString>>
     );
     let work = |thread: usize| {
         let numbers = (thread..group.members).step_by(THREADS);
-        let mut members: Vec<_> = numbers.map(|n| (n, Member::new(&group.id, &group.topics))).collect();
+        let mut members: Vec<_> = numbers
+            .map(|n| (n, WireMember::new(&group.id, &group.topics)))
+            .collect();
         let mut coordinators = Coordinators::new(address)?;
         while crew.goes_on() {
             group.tend(&mut coordinators, &mut members)?;

@@ -11,7 +11,7 @@ use std::{
 use bytestring::ByteString;
 use millrace_net::kafka::messages::{OffsetFetchRequest, offset_fetch::OffsetFetchRequestGroup};
 
-use super::{Options, coordinators::Coordinators, member::Member};
+use super::{GroupsOptions, coordinators::Coordinators, member::WireMember};
 use crate::{
     Outcome,
     features::{
@@ -30,10 +30,10 @@ const REST: Duration = Duration::from_secs(1);
 /// One thread's members, each with the offset that it commits.
 struct Share {
     coordinators: Coordinators,
-    members: Vec<(Member, i64)>,
+    members: Vec<(WireMember, i64)>,
 }
 
-pub(super) fn run(subject: &mut Subject, options: &Options) -> Outcome<()> {
+pub(super) fn run(subject: &mut Subject, options: &GroupsOptions) -> Outcome<()> {
     if subject.broker.pids.is_empty() {
         eprintln!("  failover is left out: the harness kills only nodes that it has started");
         return Ok(());
@@ -63,7 +63,7 @@ fn one_failover(subject: &mut Subject, groups: u16) -> Outcome<()> {
         let offsets = (1..=i64::from(groups)).skip(thread).step_by(THREADS);
         Ok(Share {
             coordinators: Coordinators::new(&subject.broker.address)?,
-            members: offsets.map(|n| (Member::new(&unique_name(), &topics), n)).collect(),
+            members: offsets.map(|n| (WireMember::new(&unique_name(), &topics), n)).collect(),
         })
     };
     let mut shares = (0..THREADS).map(share).collect::<Outcome<Vec<_>>>()?;
@@ -123,7 +123,10 @@ fn one_failover(subject: &mut Subject, groups: u16) -> Outcome<()> {
 }
 
 /// Runs `work` for all members, on a thread for each share.
-fn each(shares: &mut [Share], work: impl Fn(&mut Coordinators, &mut Member, i64) -> Outcome<()> + Sync) -> Outcome<()> {
+fn each(
+    shares: &mut [Share],
+    work: impl Fn(&mut Coordinators, &mut WireMember, i64) -> Outcome<()> + Sync,
+) -> Outcome<()> {
     let work = |Share { coordinators, members }: &mut Share| {
         (members.iter_mut()).try_for_each(|(member, offset)| work(coordinators, member, *offset))
     };
@@ -133,11 +136,11 @@ fn each(shares: &mut [Share], work: impl Fn(&mut Coordinators, &mut Member, i64)
     })
 }
 
-fn commit(coordinators: &mut Coordinators, member: &Member, topic: &ByteString, offset: i64) -> Outcome<()> {
+fn commit(coordinators: &mut Coordinators, member: &WireMember, topic: &ByteString, offset: i64) -> Outcome<()> {
     coordinators.commit(&member.group, (&member.id, member.epoch), topic, offset)
 }
 
-fn committed(coordinators: &mut Coordinators, member: &Member) -> Outcome<Option<i64>> {
+fn committed(coordinators: &mut Coordinators, member: &WireMember) -> Outcome<Option<i64>> {
     let request = OffsetFetchRequest {
         groups: vec![OffsetFetchRequestGroup {
             group_id: member.group.clone(),

@@ -61,9 +61,9 @@ impl Library {
     ) -> Outcome<Box<dyn Consumer>> {
         let owners = Arc::clone(owners);
         Ok(match self {
-            Self::Millrace => Box::new(own::Member::join(subscription, owners, member)?),
+            Self::Millrace => Box::new(own::OwnMember::join(subscription, owners, member)?),
             #[cfg(feature = "rdkafka")]
-            Self::Librdkafka => Box::new(librdkafka::Member::join(subscription, owners, member)?),
+            Self::Librdkafka => Box::new(librdkafka::LibrdkafkaMember::join(subscription, owners, member)?),
         })
     }
 

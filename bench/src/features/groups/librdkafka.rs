@@ -59,9 +59,9 @@ impl ConsumerContext for Listener {
     }
 }
 
-pub(super) struct Member(BaseConsumer<Listener>);
+pub(super) struct LibrdkafkaMember(BaseConsumer<Listener>);
 
-impl Member {
+impl LibrdkafkaMember {
     pub(super) fn join(subscription: Subscription<'_>, owners: Arc<Owners>, number: usize) -> Outcome<Self> {
         let consumer: BaseConsumer<Listener> = config(subscription.address)
             .set("group.id", subscription.group)
@@ -76,7 +76,7 @@ impl Member {
     }
 }
 
-impl Consumer for Member {
+impl Consumer for LibrdkafkaMember {
     fn poll(&mut self, timeout: Duration) -> Outcome<()> {
         self.0.poll(timeout).transpose()?;
         self.0.context().check()

@@ -14,7 +14,7 @@ use crate::{Outcome, features::unique_name};
 /// The default of `max.poll.interval.ms`, which stock clients send as their rebalance timeout.
 const REBALANCE_TIMEOUT_MS: i32 = 300_000;
 
-pub(super) struct Member {
+pub(super) struct WireMember {
     pub group: ByteString,
     pub id: ByteString,
     /// 0 until it has joined.
@@ -29,7 +29,7 @@ pub(super) struct Member {
     is_reported: bool,
 }
 
-impl Member {
+impl WireMember {
     pub(super) fn new(group: &ByteString, topics: &Arc<[ByteString]>) -> Self {
         Self {
             group: group.clone(),

@@ -45,7 +45,7 @@ enum Workload {
 
 /// Options of `groups`.
 #[derive(clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct GroupsOptions {
     #[command(flatten)]
     common: Common,
     /// Run only this workload. May be repeated [default: acknowledgement and failover with three nodes
@@ -92,7 +92,7 @@ pub(crate) struct Options {
     groups: u16,
 }
 
-impl Options {
+impl GroupsOptions {
     /// The chosen workloads.
     fn workloads(&self) -> Outcome<Vec<Workload>> {
         let nodes = self.common.choice.nodes();
@@ -122,7 +122,7 @@ fn name_of(value: &impl ValueEnum) -> String {
     value.get_name().to_owned()
 }
 
-pub(crate) fn run(options: &Options) -> Outcome<()> {
+pub(crate) fn run(options: &GroupsOptions) -> Outcome<()> {
     let workloads = options.workloads()?;
     super::run(&options.common, "groups", |subject| {
         check_apis(&subject.broker.address)?;
@@ -156,8 +156,8 @@ fn check_apis(address: &str) -> Outcome<()> {
     }
 }
 
-fn measure(subject: &mut Subject, workload: Workload, options: &Options) -> Outcome<()> {
-    let with_client: fn(&mut Subject, Library, &Options) -> Outcome<()> = match workload {
+fn measure(subject: &mut Subject, workload: Workload, options: &GroupsOptions) -> Outcome<()> {
+    let with_client: fn(&mut Subject, Library, &GroupsOptions) -> Outcome<()> = match workload {
         Workload::Restart => restart::run,
         Workload::Workers => share::workers,
         Workload::Backoff => share::backoff,

@@ -18,13 +18,13 @@ fn config(address: &str) -> Config {
     Config::new(address).transport(Transport::Tcp)
 }
 
-pub(super) struct Member {
+pub(super) struct OwnMember {
     consumer: millrace_client::Consumer,
     owners: Arc<Owners>,
     number: usize,
 }
 
-impl Member {
+impl OwnMember {
     pub(super) fn join(subscription: Subscription<'_>, owners: Arc<Owners>, number: usize) -> Outcome<Self> {
         let settings = (ConsumerConfig::new().group(subscription.group)).protocol(GroupProtocol::Consumer);
         let mut consumer = millrace_client::Consumer::new(&config(subscription.address), settings)?;
@@ -37,7 +37,7 @@ impl Member {
     }
 }
 
-impl Consumer for Member {
+impl Consumer for OwnMember {
     fn poll(&mut self, timeout: Duration) -> Outcome<()> {
         let numbers = |partitions: Vec<TopicPartition>| partitions.into_iter().map(|p| p.partition as usize);
         match self.consumer.poll(timeout)? {

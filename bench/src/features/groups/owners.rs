@@ -9,9 +9,9 @@ use std::{
 use crate::Outcome;
 
 /// The owners of partitions that are numbered from 0.
-pub(super) struct Owners(Mutex<State>);
+pub(super) struct Owners(Mutex<Ownerships>);
 
-struct State {
+struct Ownerships {
     partitions: Vec<Ownership>,
     gaps: Gaps,
 }
@@ -33,13 +33,13 @@ pub(super) struct Gaps {
 
 impl Owners {
     pub(super) fn new(partitions: usize) -> Self {
-        Self(Mutex::new(State {
+        Self(Mutex::new(Ownerships {
             partitions: vec![Ownership::NobodySince(Instant::now()); partitions],
             gaps: Gaps::default(),
         }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
+    fn lock(&self) -> MutexGuard<'_, Ownerships> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

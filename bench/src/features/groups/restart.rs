@@ -11,7 +11,7 @@ use std::{
 };
 
 use super::{
-    Options, POLL,
+    GroupsOptions, POLL,
     coordinators::Coordinators,
     crew::Crew,
     library::{Library, Subscription},
@@ -27,7 +27,7 @@ use crate::{
 /// knows in time when to stop.
 const REST: Duration = Duration::from_millis(500);
 
-pub(super) fn run(subject: &mut Subject, library: Library, options: &Options) -> Outcome<()> {
+pub(super) fn run(subject: &mut Subject, library: Library, options: &GroupsOptions) -> Outcome<()> {
     let (topic, group) = (subject.create_topic(options.partitions.into())?, unique_name());
     let address = &subject.broker.address.clone();
     let subscription = Subscription {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{
-    Options, POLL, backlog,
+    GroupsOptions, POLL, backlog,
     coordinators::Coordinators,
     crew::Crew,
     library::{Library, Subscription, Worker},
@@ -145,7 +145,7 @@ impl Queue {
 
 /// What is run on one partition.
 #[derive(Clone, Copy)]
-struct Load {
+struct ShareLoad {
     workers: u16,
     /// Records that a worker asks for at a time.
     poll: u16,
@@ -155,8 +155,8 @@ struct Load {
     rounds: usize,
 }
 
-impl Load {
-    fn of(options: &Options, library: Library) -> Self {
+impl ShareLoad {
+    fn of(options: &GroupsOptions, library: Library) -> Self {
         // Later clients find a warm broker.
         let is_first = library == options.clients[0];
         Self {
@@ -170,8 +170,8 @@ impl Load {
 }
 
 /// Warms up, and returns the rounds that count. Each has records for about `--seconds`.
-fn rounds(subject: &Subject, library: Library, options: &Options, load: Load) -> Outcome<Vec<Round>> {
-    let Load { workers, poll, .. } = load;
+fn rounds(subject: &Subject, library: Library, options: &GroupsOptions, load: ShareLoad) -> Outcome<Vec<Round>> {
+    let ShareLoad { workers, poll, .. } = load;
     let (address, group) = (&subject.broker.address, unique_name());
     client::set(address, GROUP, &group, "share.auto.offset.reset", "earliest")?;
     let queue = Queue {
@@ -213,8 +213,8 @@ fn rounds(subject: &Subject, library: Library, options: &Options, load: Load) ->
 }
 
 /// Measures the rate of many workers.
-pub(super) fn workers(subject: &mut Subject, library: Library, options: &Options) -> Outcome<()> {
-    for round in rounds(subject, library, options, Load::of(options, library))? {
+pub(super) fn workers(subject: &mut Subject, library: Library, options: &GroupsOptions) -> Outcome<()> {
+    for round in rounds(subject, library, options, ShareLoad::of(options, library))? {
         let name = format!("workers, {}", library.name());
         subject.note(&format!("{name}: thousand records/s"), round.records_per_s() / 1000.0);
         subject.note(&format!("{name}: workers that got records"), round.workers.len() as f64);
@@ -223,17 +223,17 @@ pub(super) fn workers(subject: &mut Subject, library: Library, options: &Options
 }
 
 /// Measures the rate of good jobs with and without waiting ones, in turns.
-pub(super) fn backoff(subject: &mut Subject, library: Library, options: &Options) -> Outcome<()> {
+pub(super) fn backoff(subject: &mut Subject, library: Library, options: &GroupsOptions) -> Outcome<()> {
     let name = format!("backoff, {}", library.name());
-    let mut load = Load {
+    let mut load = ShareLoad {
         rounds: 1,
-        ..Load::of(options, library)
+        ..ShareLoad::of(options, library)
     };
     for _ in 0..options.common.rounds {
         let alone = rounds(subject, library, options, load)?[0].records_per_s();
         load.warm_up = Duration::ZERO;
         let waiting = options.waiting as usize;
-        let behind = rounds(subject, library, options, Load { waiting, ..load })?[0].records_per_s();
+        let behind = rounds(subject, library, options, ShareLoad { waiting, ..load })?[0].records_per_s();
         subject.note(&format!("{name}: thousand records/s, none waiting"), alone / 1000.0);
         subject.note(&format!("{name}: rate behind waiting jobs, as a ratio"), behind / alone);
     }
@@ -246,11 +246,11 @@ pub(super) fn backoff(subject: &mut Subject, library: Library, options: &Options
 }
 
 /// Measures the latency of a few workers that take one record at a time.
-pub(super) fn acknowledgement(subject: &mut Subject, library: Library, options: &Options) -> Outcome<()> {
-    let load = Load {
+pub(super) fn acknowledgement(subject: &mut Subject, library: Library, options: &GroupsOptions) -> Outcome<()> {
+    let load = ShareLoad {
         workers: TIMED_WORKERS,
         poll: 1,
-        ..Load::of(options, library)
+        ..ShareLoad::of(options, library)
     };
     for round in rounds(subject, library, options, load)? {
         let name = format!("acknowledgement, {}", library.name());

@@ -55,7 +55,7 @@ enum Atom {
     Class(String),
 }
 
-struct Reader<'a> {
+struct PatternReader<'a> {
     rest: &'a str,
     flags: Flags,
     /// The flags that applied before each open group.
@@ -64,7 +64,7 @@ struct Reader<'a> {
 
 /// The same pattern in the library's syntax.
 pub(super) fn translate(pattern: &str) -> Result<String, PatternError> {
-    let mut reader = Reader {
+    let mut reader = PatternReader {
         rest: &unquote(pattern),
         flags: Flags::default(),
         outer_flags: Vec::new(),
@@ -99,7 +99,7 @@ fn unquote(mut rest: &str) -> String {
     out + rest
 }
 
-impl<'a> Reader<'a> {
+impl<'a> PatternReader<'a> {
     fn eat(&mut self, text: &str) -> bool {
         self.rest.strip_prefix(text).map(|rest| self.rest = rest).is_some()
     }

@@ -154,7 +154,7 @@ impl<'a> Deal<'a> {
     /// Units with the same racks are one node of the network, a *kind*. They flow to their racks. A
     /// rack takes the base of its seats, and passes more on to a node that takes all extra units.
     fn choose_racks(&self, rack_count: usize) -> Vec<Option<usize>> {
-        let mut kinds: BTreeMap<&[usize], Kind> = BTreeMap::new();
+        let mut kinds: BTreeMap<&[usize], RackClass> = BTreeMap::new();
         let mut chosen = vec![None; self.units.len()];
         for (index, unit) in self.units.iter().enumerate() {
             let kind = kinds.entry(unit.racks).or_default();
@@ -181,7 +181,10 @@ impl<'a> Deal<'a> {
         }
         self.connect_racks(&mut network, extra_node);
         // Units that move anyway get the free room first.
-        for supply in [|kind: &Kind| kind.moving.len(), |kind: &Kind| kind.remote.len()] {
+        for supply in [
+            |kind: &RackClass| kind.moving.len(),
+            |kind: &RackClass| kind.remote.len(),
+        ] {
             for (kind, node) in kinds.values().zip(first_kind..) {
                 network.surplus[node] += supply(kind) as i64;
             }
@@ -216,7 +219,7 @@ impl<'a> Deal<'a> {
 
 /// Units with the same racks.
 #[derive(Default)]
-struct Kind {
+struct RackClass {
     /// Kept by an owner in one of these racks.
     local: Vec<usize>,
     /// Kept by an owner elsewhere.
@@ -225,7 +228,7 @@ struct Kind {
     moving: Vec<usize>,
 }
 
-impl Kind {
+impl RackClass {
     /// Changes the racks of these units, so that each rack has the number in `flows`.
     fn follow(&self, mut flows: VecDeque<(usize, usize)>, chosen: &mut [Option<usize>]) {
         let mut displaced = Vec::new();

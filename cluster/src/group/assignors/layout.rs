@@ -11,7 +11,7 @@ use std::{
 use rustc_hash::FxHashMap;
 use uuid::Uuid;
 
-use super::{Assignment, Input, Member, Topic};
+use super::{Assignment, Input, SubscribedTopic, Subscriber};
 
 /// Topics with the same subscribers. For balance, their partitions are interchangeable.
 pub(super) struct Pool {
@@ -28,7 +28,7 @@ impl Pool {
 }
 
 pub(super) struct Layout<'a> {
-    pub members: &'a [Member],
+    pub members: &'a [Subscriber],
     pub pools: Vec<Pool>,
     /// For each partition, a previous owner that still subscribes to it.
     pub owners: Vec<Option<usize>>,
@@ -49,7 +49,7 @@ struct Class {
 
 impl<'a> Layout<'a> {
     pub(super) fn new(input: &'a Input) -> Self {
-        let mut sorted: Vec<&Topic> = input.topics.iter().filter(|t| t.partitions > 0).collect();
+        let mut sorted: Vec<&SubscribedTopic> = input.topics.iter().filter(|t| t.partitions > 0).collect();
         sorted.sort_by_key(|topic| topic.id);
         sorted.dedup_by_key(|topic| topic.id);
         let mut end = 0;
@@ -129,7 +129,7 @@ impl<'a> Layout<'a> {
         owners
     }
 
-    fn number_racks(&mut self, topics: &[&Topic]) {
+    fn number_racks(&mut self, topics: &[&SubscribedTopic]) {
         let of_members: BTreeSet<&str> = self.members.iter().filter_map(|m| m.rack.as_deref()).collect();
         if of_members.is_empty() {
             return;
@@ -154,7 +154,7 @@ impl<'a> Layout<'a> {
                 self.partition_racks.push(Rc::clone(racks));
             }
         }
-        let number = |member: &Member| numbers.get(member.rack.as_deref()?).copied();
+        let number = |member: &Subscriber| numbers.get(member.rack.as_deref()?).copied();
         self.member_racks = self.members.iter().map(number).collect();
     }
 

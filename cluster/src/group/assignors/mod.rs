@@ -29,14 +29,14 @@ pub(crate) const SIMPLE: &str = "simple";
 #[derive(Clone, Debug, Default)]
 pub struct Input {
     /// The subscribed topics, in any order.
-    pub topics: Vec<Topic>,
+    pub topics: Vec<SubscribedTopic>,
     /// The members of the group.
-    pub members: Vec<Member>,
+    pub members: Vec<Subscriber>,
 }
 
 /// A subscribed topic.
 #[derive(Clone, Debug)]
-pub struct Topic {
+pub struct SubscribedTopic {
     /// Topic id.
     pub id: Uuid,
     /// Number of partitions.
@@ -45,7 +45,7 @@ pub struct Topic {
     pub racks: Vec<Arc<[String]>>,
 }
 
-impl Topic {
+impl SubscribedTopic {
     /// A topic without racks.
     #[must_use]
     pub fn new(id: Uuid, partitions: i32) -> Self {
@@ -79,7 +79,7 @@ impl Topic {
 
 /// A member of the group.
 #[derive(Clone, Debug, Default)]
-pub struct Member {
+pub struct Subscriber {
     /// Member id.
     pub id: String,
     /// `group.instance.id` of a static member.

@@ -11,7 +11,7 @@ use super::{
     super::{
         classic::{Group, GroupState, group_bytes, parse_subscription},
         error::GroupError,
-        member::{Member, member_bytes},
+        member::{GroupMember, member_bytes},
         modern::GroupType,
     },
     Caller, Coordinator, Join, Joined, Output, Purpose, ReplyId, Synced, persist,
@@ -486,7 +486,7 @@ impl Coordinator {
                 .members
                 .iter()
                 .map(|m| m.bytes_with(assigned.get(m.id.as_str()).copied().unwrap_or(0)));
-            let before = group.members.iter().map(Member::bytes).sum();
+            let before = group.members.iter().map(GroupMember::bytes).sum();
             let more = after.sum::<usize>().saturating_sub(before);
             if !self.has_room(id, Purpose::Growth, more) {
                 return Err(GroupError::NoRoom);

@@ -30,7 +30,7 @@ use self::{
 use super::{
     classic::{Group, GroupState},
     error::GroupError,
-    member::Member,
+    member::GroupMember,
     modern::{HeartbeatResult, ModernGroup},
     offsets::Committed,
     records::{self, GroupRecord},
@@ -348,7 +348,7 @@ impl Coordinator {
     }
 
     /// Fails the waiting JoinGroup and SyncGroup requests of a member.
-    fn refuse_waiting(&mut self, id: &str, member: &Member, error: GroupError) {
+    fn refuse_waiting(&mut self, id: &str, member: &GroupMember, error: GroupError) {
         if let Some(reply) = member.awaiting_join {
             let response = Err((error, member.id.clone()));
             self.outputs.push_back(Output::Joined(id.to_owned(), reply, response));

@@ -15,7 +15,7 @@ use super::{
         modern::{
             Assigned, ChangeContext, ClassicGroup, Effects, Environment, GroupType, Heartbeat, HeartbeatError,
             HeartbeatResult, Job, MayDescribe, MemoryNeed, ModernGroup, Resolved, ShareChange, ShareWork,
-            records::Entry,
+            records::GroupRecord,
         },
         records,
         settings::GroupSettings,
@@ -384,7 +384,7 @@ impl Coordinator {
     /// Loads a record of a consumer or share group. If no group of that type exists or is being
     /// loaded whole, the record is ignored: a snapshot has replaced it, or the log refused the
     /// group's creation.
-    pub(super) fn load_modern(&mut self, id: String, kind: GroupType, entry: Entry, now: i64) {
+    pub(super) fn load_modern(&mut self, id: String, kind: GroupType, entry: GroupRecord, now: i64) {
         let has_type = |modern: &ModernGroup| modern.group_type() == kind;
         let group = self.groups.get_mut(&id);
         if let Some(modern) = group
@@ -392,7 +392,7 @@ impl Coordinator {
             .filter(|m| has_type(m))
         {
             match entry {
-                Entry::Group(None) => {
+                GroupRecord::Group(None) => {
                     self.groups.entry(id.clone()).and_modify(|group| group.modern = None);
                     self.load(records::GroupRecord::Group { group: id, state: None }, now);
                 }
@@ -400,7 +400,7 @@ impl Coordinator {
             }
             return;
         }
-        if matches!(entry, Entry::TargetEpoch(None)) {
+        if matches!(entry, GroupRecord::TargetEpoch(None)) {
             self.modern
                 .partial
                 .insert(id.clone(), ModernGroup::new(&id, kind, 0, now));
@@ -408,7 +408,7 @@ impl Coordinator {
         let Some(partial) = self.modern.partial.get_mut(&id).filter(|m| has_type(m)) else {
             return;
         };
-        let is_last = matches!(entry, Entry::Group(Some(_)));
+        let is_last = matches!(entry, GroupRecord::Group(Some(_)));
         partial.load(entry);
         if is_last {
             self.replace_type(&id, kind.name(), now);

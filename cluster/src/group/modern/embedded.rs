@@ -14,7 +14,7 @@ use super::{
     target::partition_count,
 };
 use crate::{
-    group::fields::{Reader, put_string},
+    group::fields::{FieldReader, put_string},
     metadata::Image,
 };
 
@@ -31,7 +31,7 @@ pub(super) struct Subscription {
 }
 
 pub(super) fn subscription(bytes: &[u8], image: &Image) -> Option<Subscription> {
-    let mut from = Reader(bytes);
+    let mut from = FieldReader(bytes);
     let version = from.i16().filter(|version| *version >= 0)?;
     let count = from.i32().filter(|count| *count <= TOPICS_MAX)?;
     let topics = (0..count).map(|_| from.string()).collect::<Option<_>>()?;
@@ -57,7 +57,7 @@ pub(super) fn assignment(bytes: &[u8], image: &Image) -> Option<(BTreeSet<Partit
     if bytes.is_empty() {
         return Some((BTreeSet::new(), false));
     }
-    let mut from = Reader(bytes);
+    let mut from = FieldReader(bytes);
     from.i16().filter(|version| *version >= 0)?;
     Some((partitions(&mut from, image)?, has_user_data(&mut from)?))
 }
@@ -68,13 +68,13 @@ pub fn decode_assignment(bytes: &[u8], image: &Image) -> Option<Assignment> {
     assignment(bytes, image).map(|(partitions, _)| assignment_of(partitions))
 }
 
-fn has_user_data(from: &mut Reader<'_>) -> Option<bool> {
+fn has_user_data(from: &mut FieldReader<'_>) -> Option<bool> {
     let len = usize::try_from(from.i32()?).unwrap_or(0);
     from.0.split_off(..len).map(|data| !data.is_empty())
 }
 
 /// Those of a list's partitions that exist.
-fn partitions(from: &mut Reader<'_>, image: &Image) -> Option<BTreeSet<Partition>> {
+fn partitions(from: &mut FieldReader<'_>, image: &Image) -> Option<BTreeSet<Partition>> {
     let mut partitions = BTreeSet::new();
     for _ in 0..from.i32()? {
         let topic = image.topic(&from.string()?);
@@ -94,7 +94,7 @@ pub(super) fn encode_assignment(assignment: &Assignment, subscription: &[u8], im
         .filter_map(|(id, indexes)| Some((image.topic_by_id(id)?, indexes)))
         .collect();
     let mut out = BytesMut::new();
-    out.put_i16(Reader(subscription).i16().unwrap_or(0).clamp(0, VERSION_MAX));
+    out.put_i16(FieldReader(subscription).i16().unwrap_or(0).clamp(0, VERSION_MAX));
     out.put_i32(count(topics.len()));
     for (topic, indexes) in topics {
         put_string(&mut out, &topic.name);

@@ -12,7 +12,7 @@ use std::{cmp::Reverse, collections::HashSet, sync::Arc};
 
 use super::{
     ChangeContext, GroupType, LONG_AGO, ModernMember, records::Keys, roster::Roster, share::ShareTopics,
-    storage::Written, streams::StreamsState, target::Planning,
+    storage::LoggedExtent, streams::StreamsState, target::Planning,
 };
 use crate::group::{
     GroupError,
@@ -42,7 +42,7 @@ pub struct ModernGroup {
     pub(super) planning: Planning,
     pub(super) share: ShareTopics,
     pub(super) streams: Option<StreamsState>,
-    pub(super) written: Written,
+    pub(super) written: LoggedExtent,
 }
 
 /// The settings that groups of all kinds have.
@@ -74,7 +74,7 @@ impl ModernGroup {
             planning: Planning::default(),
             share: ShareTopics::default(),
             streams: (kind == GroupType::Streams).then(|| StreamsState::new(now)),
-            written: Written::default(),
+            written: LoggedExtent::default(),
         }
     }
 

@@ -20,7 +20,7 @@ use super::{
 use crate::{
     group::{
         GroupError,
-        member::{Member, Members, Protocols},
+        member::{GroupMember, Members, Protocols},
         requests::{Caller, Join, Joined, Synced},
         settings::GroupSettings,
     },
@@ -45,7 +45,7 @@ fn preferred(protocols: &Protocols, image: &Image) -> Option<Subscription> {
 }
 
 /// The profile of a classic member, and the partitions that it says it owns.
-fn profile_of(member: &Member, image: &Image) -> Option<(Profile, BTreeSet<Partition>)> {
+fn profile_of(member: &GroupMember, image: &Image) -> Option<(Profile, BTreeSet<Partition>)> {
     let subscription = preferred(&member.protocols, image)?;
     let profile = Profile {
         instance_id: member.instance_id.clone(),
@@ -144,10 +144,10 @@ impl ModernGroup {
     }
 
     /// Its classic members as those of a classic group.
-    pub(crate) fn classic_members(&self, image: &Image) -> impl Iterator<Item = Member> {
+    pub(crate) fn classic_members(&self, image: &Image) -> impl Iterator<Item = GroupMember> {
         self.members().filter_map(|member| {
             let (profile, classic) = (&member.profile, member.profile.classic.as_ref()?);
-            Some(Member {
+            Some(GroupMember {
                 id: member.id.clone(),
                 instance_id: profile.instance_id.clone(),
                 client_id: profile.client_id.clone(),

@@ -35,7 +35,7 @@ use super::{
 use crate::{
     group::{
         assignors::Assignor,
-        fields::{Reader, put_string},
+        fields::{FieldReader, put_string},
         streams::Topology,
     },
     record_fields::{for_each_tagged, put_tagged, put_varint, varint},
@@ -63,14 +63,14 @@ pub(super) struct Keys {
 }
 
 /// A decoded record. `None` in it is a tombstone.
-pub(crate) enum Entry {
+pub(crate) enum GroupRecord {
     /// Epoch, and hash of the topics.
     Group(Option<(i32, i64)>),
     /// Epoch, and time in ms.
     TargetEpoch(Option<(i32, i64)>),
     Profile(String, Option<Profile>),
     Target(String, Option<Assignment>),
-    Progress(String, Option<Progress>),
+    Progress(String, Option<MemberProgress>),
     Pattern(String, Option<ResolvedTopics>),
     ShareTopics(Option<BTreeMap<Uuid, ShareTopic>>),
     Topology(Option<Topology>),
@@ -78,7 +78,7 @@ pub(crate) enum Entry {
     TaskProgress(String, Option<StoredProgress>),
 }
 
-pub(crate) struct Progress {
+pub(crate) struct MemberProgress {
     pub(super) epoch: i32,
     pub(super) previous_epoch: i32,
     pub(super) phase: Phase,
@@ -86,7 +86,7 @@ pub(crate) struct Progress {
     pub(super) revoking: Held,
 }
 
-impl Progress {
+impl MemberProgress {
     /// `state` is the stored phase of a consumer group.
     pub(super) fn new(epoch: i32, previous_epoch: i32, state: i8, mut assigned: Held, revoking: Held) -> Self {
         assigned.retain(|partition, _| !revoking.contains_key(partition));
@@ -362,8 +362,8 @@ impl Keys {
 }
 
 /// The group id, the group's kind and the content of a record. `None` if it is no such record.
-pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Option<(String, GroupType, Entry)> {
-    let mut key = Reader(key);
+pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Option<(String, GroupType, GroupRecord)> {
+    let mut key = FieldReader(key);
     let record_type = key.i16()?;
     let kind = match record_type {
         3 | 5..=8 | PATTERN => GroupType::Consumer,
@@ -376,7 +376,7 @@ pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Option<(String, GroupT
     let is_streams = kind == GroupType::Streams;
     let is = |types: Types| types.contains(&record_type);
     let entry = if is(GROUP) {
-        Entry::Group(fields(value, |from| {
+        GroupRecord::Group(fields(value, |from| {
             let epoch = from.i32()?;
             match is_share || is_streams {
                 true => Some((epoch, from.i64()?)).filter(|_| from.end().is_some()),
@@ -384,25 +384,25 @@ pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Option<(String, GroupT
             }
         })?)
     } else if is(TARGET_EPOCH) {
-        Entry::TargetEpoch(fields(value, |from| Some((from.i32()?, from.tagged_number()?)))?)
+        GroupRecord::TargetEpoch(fields(value, |from| Some((from.i32()?, from.tagged_number()?)))?)
     } else if record_type == TOPOLOGY {
-        Entry::Topology(fields(value, Fields::topology)?)
+        GroupRecord::Topology(fields(value, Fields::topology)?)
     } else if is_streams && is(PROFILE) {
-        Entry::Profile(key.string()?, fields(value, Fields::streams_profile)?)
+        GroupRecord::Profile(key.string()?, fields(value, Fields::streams_profile)?)
     } else if is_streams && is(TARGET) {
-        Entry::TaskTarget(key.string()?, fields(value, Fields::task_target)?)
+        GroupRecord::TaskTarget(key.string()?, fields(value, Fields::task_target)?)
     } else if is_streams && is(PROGRESS) {
-        Entry::TaskProgress(key.string()?, fields(value, Fields::task_progress)?)
+        GroupRecord::TaskProgress(key.string()?, fields(value, Fields::task_progress)?)
     } else if is(PROFILE) {
-        Entry::Profile(key.string()?, fields(value, |from| from.profile(is_share))?)
+        GroupRecord::Profile(key.string()?, fields(value, |from| from.profile(is_share))?)
     } else if is(TARGET) {
-        Entry::Target(key.string()?, fields(value, Fields::target)?)
+        GroupRecord::Target(key.string()?, fields(value, Fields::target)?)
     } else if is(PROGRESS) {
-        Entry::Progress(key.string()?, fields(value, |from| from.progress(is_share))?)
+        GroupRecord::Progress(key.string()?, fields(value, |from| from.progress(is_share))?)
     } else if record_type == PATTERN {
-        Entry::Pattern(key.string()?, fields(value, Fields::found)?)
+        GroupRecord::Pattern(key.string()?, fields(value, Fields::found)?)
     } else {
-        Entry::ShareTopics(fields(value, Fields::share_topics)?)
+        GroupRecord::ShareTopics(fields(value, Fields::share_topics)?)
     };
     Some((group, kind, entry))
 }
@@ -529,12 +529,12 @@ impl<'a> Fields<'a> {
         Some(held)
     }
 
-    fn progress(&mut self, is_share: bool) -> Option<Progress> {
+    fn progress(&mut self, is_share: bool) -> Option<MemberProgress> {
         let (epoch, previous_epoch, state) = (self.i32()?, self.i32()?, self.0.try_get_i8().ok()?);
         let assigned = self.held(epoch)?;
         let revoking = if is_share { Held::new() } else { self.held(epoch)? };
         self.end()?;
-        Some(Progress::new(epoch, previous_epoch, state, assigned, revoking))
+        Some(MemberProgress::new(epoch, previous_epoch, state, assigned, revoking))
     }
 
     fn found(&mut self) -> Option<ResolvedTopics> {

@@ -20,7 +20,7 @@ use super::{
     ChangeContext, Effects, LONG_AGO, ModernGroup,
     context::Record,
     member::{AWAY, Phase, assignment_of},
-    records::Entry,
+    records::GroupRecord,
     roster::Roster,
 };
 
@@ -32,14 +32,14 @@ const REWRITE_TIMEOUT_MS: i64 = 5_000;
 
 /// How much of a group is in the log.
 #[derive(Clone, Debug)]
-pub(super) struct Written {
+pub(super) struct LoggedExtent {
     /// Whether the log has the whole group, so that writing changes is enough.
     is_whole: bool,
     /// When the whole group was last written, ms.
     whole_ms: i64,
 }
 
-impl Default for Written {
+impl Default for LoggedExtent {
     fn default() -> Self {
         Self {
             is_whole: false,
@@ -123,14 +123,14 @@ impl ModernGroup {
 
     /// Loads a record other than the group's tombstone. A member's profile comes before its other
     /// records, and a topology before all members.
-    pub(crate) fn load(&mut self, entry: Entry) {
+    pub(crate) fn load(&mut self, entry: GroupRecord) {
         match entry {
-            Entry::Group(Some((epoch, hash))) => {
+            GroupRecord::Group(Some((epoch, hash))) => {
                 (self.epoch, self.topics_hash, self.written.is_whole) = (epoch, hash, true)
             }
-            Entry::TargetEpoch(Some(state)) => (self.assignment_epoch, self.assigned_ms) = state,
-            Entry::TargetEpoch(None) => self.written.is_whole = false,
-            Entry::Profile(id, Some(profile)) => {
+            GroupRecord::TargetEpoch(Some(state)) => (self.assignment_epoch, self.assigned_ms) = state,
+            GroupRecord::TargetEpoch(None) => self.written.is_whole = false,
+            GroupRecord::Profile(id, Some(profile)) => {
                 let holder = profile
                     .instance_id
                     .as_ref()
@@ -141,34 +141,39 @@ impl ModernGroup {
                     self.roster.remove(&replaced);
                 }
             }
-            Entry::Profile(id, None) => _ = self.roster.remove(&id),
-            Entry::Target(id, Some(target)) => self.roster.update(&id, |member, _| member.target = Arc::new(target)),
-            Entry::Progress(id, Some(progress)) => self.roster.update(&id, |member, _| {
+            GroupRecord::Profile(id, None) => _ = self.roster.remove(&id),
+            GroupRecord::Target(id, Some(target)) => {
+                self.roster.update(&id, |member, _| member.target = Arc::new(target))
+            }
+            GroupRecord::Progress(id, Some(progress)) => self.roster.update(&id, |member, _| {
                 (member.epoch, member.previous_epoch) = (progress.epoch, progress.previous_epoch);
                 (member.phase, member.assigned, member.revoking) =
                     (progress.phase, progress.assigned, progress.revoking);
             }),
-            Entry::Pattern(text, found) => self
+            GroupRecord::Pattern(text, found) => self
                 .roster
                 .subscriptions
                 .update_pattern(&text, |known| known.found = found),
-            Entry::ShareTopics(topics) => self.share.set(topics.unwrap_or_default()),
-            Entry::Topology(Some(topology)) if topology != *self.keys.topology() => {
+            GroupRecord::ShareTopics(topics) => self.share.set(topics.unwrap_or_default()),
+            GroupRecord::Topology(Some(topology)) if topology != *self.keys.topology() => {
                 // The log has refused the deletion of an earlier group, whose tasks mean nothing now.
                 self.roster = Roster::new(true);
                 self.keys.set_topology(Arc::new(topology));
             }
-            Entry::Topology(_) => {}
-            Entry::TaskTarget(id, tasks) => {
+            GroupRecord::Topology(_) => {}
+            GroupRecord::TaskTarget(id, tasks) => {
                 let held = tasks.map(|tasks| tasks.keyed(self.keys.topology(), 0));
-                self.load(Entry::Target(id, held.map(|held| assignment_of(held.into_keys()))));
+                self.load(GroupRecord::Target(
+                    id,
+                    held.map(|held| assignment_of(held.into_keys())),
+                ));
             }
-            Entry::TaskProgress(id, progress) => {
+            GroupRecord::TaskProgress(id, progress) => {
                 let progress = progress.map(|progress| progress.keyed(self.keys.topology()));
-                self.load(Entry::Progress(id, progress));
+                self.load(GroupRecord::Progress(id, progress));
             }
             // The profile's tombstone follows these.
-            Entry::Group(None) | Entry::Target(_, None) | Entry::Progress(_, None) => {}
+            GroupRecord::Group(None) | GroupRecord::Target(_, None) | GroupRecord::Progress(_, None) => {}
         }
         self.roster.subscriptions.dropped.clear();
     }

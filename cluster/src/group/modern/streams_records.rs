@@ -11,7 +11,7 @@ use bytes::{Buf, BufMut};
 use super::{
     Assignment, ModernMember, Profile,
     member::{Held, Phase, assignment_of},
-    records::{Fields, Progress, put_end, put_list, put_names, put_nullable, put_numbers, put_text},
+    records::{Fields, MemberProgress, put_end, put_list, put_names, put_nullable, put_numbers, put_text},
 };
 use crate::group::streams::{CopartitionGroup, Endpoint, Process, Subtopology, TopicSpec, Topology, tasks::Role};
 
@@ -153,8 +153,8 @@ pub(crate) struct StoredProgress {
 }
 
 impl StoredProgress {
-    pub(super) fn keyed(self, topology: &Topology) -> Progress {
-        Progress::new(
+    pub(super) fn keyed(self, topology: &Topology) -> MemberProgress {
+        MemberProgress::new(
             self.epoch,
             self.previous_epoch,
             // The states of consumer groups begin at 0.

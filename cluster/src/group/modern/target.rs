@@ -146,7 +146,7 @@ impl AssignJob {
 
     fn assign_tasks(&self, tasks: &TaskInput) -> Vec<Assignment> {
         let members =
-            (self.members.iter().zip(&tasks.offsets)).map(|((id, profile, previous), offsets)| sticky::Member {
+            (self.members.iter().zip(&tasks.offsets)).map(|((id, profile, previous), offsets)| sticky::StreamsClient {
                 process: profile.process.as_ref().map_or(id, |process| &process.id),
                 previous,
                 offsets,
@@ -189,7 +189,7 @@ impl AssignJob {
                 let ids: BTreeSet<Uuid> = found.map(|topic| topics.entry(topic.id).or_insert(topic).id).collect();
                 ids.into_iter().collect()
             });
-            assignors::Member {
+            assignors::Subscriber {
                 id: id.clone(),
                 instance_id: profile.instance_id.clone(),
                 rack: profile.rack.clone(),
@@ -197,11 +197,11 @@ impl AssignJob {
                 assigned: Assignment::clone(target),
             }
         });
-        let members: Vec<assignors::Member> = members.collect();
+        let members: Vec<assignors::Subscriber> = members.collect();
         let has_racks = members.iter().any(|member| member.rack.is_some());
         let topics = topics.into_values().map(|topic| match has_racks {
-            true => assignors::Topic::with_racks(&self.image, topic),
-            false => assignors::Topic::new(topic.id, partition_count(topic)),
+            true => assignors::SubscribedTopic::with_racks(&self.image, topic),
+            false => assignors::SubscribedTopic::new(topic.id, partition_count(topic)),
         });
         Input {
             topics: topics.collect(),

@@ -23,7 +23,7 @@ const RUNNING: i64 = -2;
 /// Loads are tasks per member, in this many parts of a task.
 const LOAD_SCALE: usize = 1 << 20;
 
-pub(crate) struct Member<'a> {
+pub(crate) struct StreamsClient<'a> {
     pub(crate) process: &'a str,
     pub(crate) previous: &'a Assignment,
     pub(crate) offsets: &'a [TaskOffset],
@@ -59,7 +59,7 @@ pub(crate) fn assign(
     topology: &Topology,
     task_counts: &[i32],
     standbys: usize,
-    members: &[Member<'_>],
+    members: &[StreamsClient<'_>],
 ) -> Vec<Assignment> {
     if members.is_empty() {
         return Vec::new();
@@ -96,7 +96,7 @@ pub(crate) fn assign(
 }
 
 /// The members' claims to the tasks that exist, the best first.
-fn claims(topology: &Topology, tasks: &[Task], members: &[Member<'_>]) -> Vec<Claim> {
+fn claims(topology: &Topology, tasks: &[Task], members: &[StreamsClient<'_>]) -> Vec<Claim> {
     let mut claims = Vec::new();
     for (member, state) in members.iter().enumerate() {
         let mut claim = |reason, subtopology, partition, offset| {
@@ -168,7 +168,7 @@ struct Plan {
 }
 
 impl Plan {
-    fn new(members: &[Member<'_>], tasks: usize) -> Self {
+    fn new(members: &[StreamsClient<'_>], tasks: usize) -> Self {
         let mut indexes = BTreeMap::new();
         let process_of = Vec::from_iter(members.iter().map(|member| {
             let next = indexes.len();

@@ -33,7 +33,7 @@ use turns::Turns;
 pub use turns::Urgency;
 
 use super::{
-    members::{self, Known, Step, node_of, raft_id},
+    members::{self, Known, MemberChange, node_of, raft_id},
     storage::{self, LogStorage},
 };
 use crate::metadata::{
@@ -581,9 +581,9 @@ impl Quorum {
             }
         };
         match members::next_step(&self.image, &self.storage.members(), raft.id, known) {
-            Step::Nothing => {}
-            Step::HandOver => self.hand_over(),
-            Step::Change(change) => match self.raft.propose_conf_change(Vec::new(), change) {
+            MemberChange::Nothing => {}
+            MemberChange::HandOver => self.hand_over(),
+            MemberChange::Change(change) => match self.raft.propose_conf_change(Vec::new(), change) {
                 // It does not lead any more, or cannot now: whoever leads next sees to it.
                 Ok(()) | Err(raft::Error::ProposalDropped) => {}
                 Err(error) => return Err(error.into()),

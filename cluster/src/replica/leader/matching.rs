@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
-use super::Progress;
+use super::FollowerProgress;
 use crate::replica::message::{LogEnds, Order};
 
 /// Where the log of a follower begins that has none of the leader's records, if the partition has uploaded
@@ -37,29 +37,29 @@ pub(super) fn compare_logs(
     epochs: &EpochCache,
     log_start: Offset,
     log_end: Offset,
-) -> Progress {
+) -> FollowerProgress {
     if ends.log_end < log_start {
-        return Progress::Due(Order::Restart { at: log_start });
+        return FollowerProgress::Due(Order::Restart { at: log_start });
     }
     if ends.last_epoch <= LeaderEpoch::NONE {
         // An empty log is a prefix of any. One that is not in sync may have begun where another leader's
         // log did, and this log have other records before that.
         return if ends.log_end <= log_end && (is_in_sync || ends.log_end <= log_start) {
-            Progress::Following {
+            FollowerProgress::Following {
                 next: ends.log_end,
                 unacked: VecDeque::new(),
             }
         } else {
-            Progress::Due(Order::Restart { at: log_start })
+            FollowerProgress::Due(Order::Restart { at: log_start })
         };
     }
     match epochs.end_offset(ends.last_epoch, log_end) {
-        Some((epoch, end)) if epoch == ends.last_epoch && end >= ends.log_end => Progress::Following {
+        Some((epoch, end)) if epoch == ends.last_epoch && end >= ends.log_end => FollowerProgress::Following {
             next: ends.log_end,
             unacked: VecDeque::new(),
         },
-        Some((epoch, end)) => Progress::Due(Order::Truncate { epoch, end }),
+        Some((epoch, end)) => FollowerProgress::Due(Order::Truncate { epoch, end }),
         // The leader's log holds nothing of that epoch or an earlier one.
-        None => Progress::Due(Order::Restart { at: log_start }),
+        None => FollowerProgress::Due(Order::Restart { at: log_start }),
     }
 }

@@ -2,7 +2,7 @@
 
 use millrace_engine::Offset;
 
-use super::{Follower, IsrProposal, Leader, Progress, Proposed};
+use super::{Follower, FollowerProgress, IsrProposal, Leader, Proposed};
 use crate::{metadata::NodeId, replica::Stragglers};
 
 impl Leader {
@@ -135,7 +135,7 @@ impl Leader {
         let joins = |node: &NodeId, f: &Follower| {
             may_remove
                 && self.may_join(*node)
-                && matches!(f.progress, Progress::Following { .. })
+                && matches!(f.progress, FollowerProgress::Following { .. })
                 // As a leader it would bring deleted records back, unless a catalog has the log start.
                 && (!f.lacks_log_start(self.log_start) || self.uploaded_end > Offset(0))
                 && incarnation(*node).is_some()

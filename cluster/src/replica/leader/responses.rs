@@ -3,7 +3,7 @@
 use millrace_engine::{LeaderEpoch, Offset, log::EpochCache};
 
 use super::{
-    Leader, Progress,
+    FollowerProgress, Leader,
     catch_up::CatchUp,
     matching::{compare_logs, start_beside_store},
 };
@@ -58,7 +58,7 @@ impl Leader {
         match status {
             // It has the batch already, or lacks one before it. All requests on the way would be
             // answered like this one, and have more sent again: none of their answers counts.
-            FollowerStatus::Log(ends) if matches!(&follower.progress, Progress::Following { next, .. } if *next != ends.log_end) =>
+            FollowerStatus::Log(ends) if matches!(&follower.progress, FollowerProgress::Following { next, .. } if *next != ends.log_end) =>
             {
                 follower.probe_again();
                 return false;
@@ -70,18 +70,20 @@ impl Leader {
                     self.has_producers && !is_in_sync && ends.last_epoch <= LeaderEpoch::NONE && log_start > Offset(0);
                 let start = start_beside_store(ends, is_in_sync, log_start, self.uploaded_end);
                 follower.progress = match start.or(may_lack_producers.then_some(log_start)) {
-                    Some(at) if at != ends.log_end || !follower.has_restarted => Progress::Due(Order::Restart { at }),
+                    Some(at) if at != ends.log_end || !follower.has_restarted => {
+                        FollowerProgress::Due(Order::Restart { at })
+                    }
                     Some(at) => compare_logs(ends, is_in_sync, epochs, at, log_end),
                     None => compare_logs(ends, is_in_sync, epochs, log_start, log_end),
                 };
                 let stale_below = self.removals.stale_below(self.adding.contains(&node));
                 let is_stale =
                     !follower.is_checked && ends.last_epoch > LeaderEpoch::NONE && ends.log_end < stale_below;
-                if is_stale && matches!(follower.progress, Progress::Following { .. }) {
+                if is_stale && matches!(follower.progress, FollowerProgress::Following { .. }) {
                     // A follower refuses a restart below its committed records. Once it is empty,
                     // `compare_logs` sends it to the log start, unless it is in sync.
                     let at = if is_in_sync { log_start } else { stale_below };
-                    follower.progress = Progress::Due(Order::Restart { at });
+                    follower.progress = FollowerProgress::Due(Order::Restart { at });
                 }
                 follower.note_quiet_time(log_end, now_ms);
                 // Earlier answers do not count: it may have lost its disk since.
@@ -89,7 +91,7 @@ impl Leader {
                 follower.log_start = Offset(0);
                 // The request that told it may be lost.
                 follower.told_high_watermark = Offset(-1);
-                if let Progress::Following { .. } = follower.progress {
+                if let FollowerProgress::Following { .. } = follower.progress {
                     assert!(
                         follower.is_checked || ends.last_epoch <= LeaderEpoch::NONE || ends.log_end >= stale_below,
                         "node {node} would never get the tombstones and markers from {ends:?} up to {stale_below}"
@@ -103,7 +105,7 @@ impl Leader {
             }
             FollowerStatus::Durable(end) => {
                 // At most what it was sent: a faulty follower must not move the high watermark.
-                let Progress::Following { next, unacked } = &mut follower.progress else {
+                let FollowerProgress::Following { next, unacked } = &mut follower.progress else {
                     return false;
                 };
                 let end = end.min(*next);
@@ -122,12 +124,12 @@ impl Leader {
             }
             FollowerStatus::LogStart(at) => follower.log_start = follower.log_start.max(at),
             FollowerStatus::NotYet | FollowerStatus::Stale | FollowerStatus::Elsewhere { .. } => {
-                follower.progress = Progress::Due(Order::Probe);
+                follower.progress = FollowerProgress::Due(Order::Probe);
                 return false;
             }
             FollowerStatus::Failed => {
                 // It leaves the ISR at once.
-                follower.progress = Progress::Due(Order::Probe);
+                follower.progress = FollowerProgress::Due(Order::Probe);
                 follower.durable_end = Offset(-1);
                 follower.refused_ms = Some(now_ms);
                 follower.caught_up_ms = now_ms - self.lag_ms - 1;
@@ -136,7 +138,7 @@ impl Leader {
         }
         assert!(
             follower.durable_end <= durable_before
-                || matches!(follower.progress, Progress::Following { next, .. } if follower.durable_end <= next),
+                || matches!(follower.progress, FollowerProgress::Following { next, .. } if follower.durable_end <= next),
             "node {node} counts as durable beyond what it shares with the leader: {follower:?}"
         );
         self.update();

@@ -4,7 +4,7 @@ use std::{collections::VecDeque, ops::Range};
 
 use millrace_engine::Offset;
 
-use super::{IN_FLIGHT_BYTES, Leader, Next, Progress};
+use super::{FollowerProgress, IN_FLIGHT_BYTES, Leader, Next};
 use crate::{
     metadata::NodeId,
     replica::{comparison::Comparison, message::Order},
@@ -22,7 +22,7 @@ impl Leader {
         let in_flight_max = self.in_flight_max(node);
         let follower = self.followers.get_mut(&node)?;
         match &follower.progress {
-            Progress::Due(order) => {
+            FollowerProgress::Due(order) => {
                 let order = *order;
                 assert!(
                     order == Order::Probe || self.comparison.as_ref().and_then(Comparison::first_tip).is_none(),
@@ -30,15 +30,15 @@ impl Leader {
                     self.comparison
                 );
                 follower.round += 1;
-                follower.progress = Progress::Ordered;
+                follower.progress = FollowerProgress::Ordered;
                 follower.has_restarted = matches!(order, Order::Restart { .. });
                 Some(Next::Order {
                     round: follower.round,
                     order,
                 })
             }
-            Progress::Ordered => None,
-            Progress::Following { next, unacked } => {
+            FollowerProgress::Ordered => None,
+            FollowerProgress::Following { next, unacked } => {
                 let has_note = follower.owes_note && takes_note(*next, self.isr.contains(&node), self.epoch_start);
                 // A new log start offset goes first: there are always more batches for a busy
                 // follower.
@@ -66,7 +66,7 @@ impl Leader {
     #[must_use]
     pub fn is_at_rest(&self, node: NodeId) -> bool {
         self.followers.get(&node).is_none_or(|follower| {
-            matches!(follower.progress, Progress::Following { .. })
+            matches!(follower.progress, FollowerProgress::Following { .. })
                 && follower.durable_end >= self.log_end
                 && !follower.lacks_log_start(self.log_start)
         })
@@ -78,9 +78,9 @@ impl Leader {
         self.followers
             .get(&node)
             .is_some_and(|follower| match &follower.progress {
-                Progress::Due(_) => true,
-                Progress::Ordered => false,
-                Progress::Following { next, unacked } => {
+                FollowerProgress::Due(_) => true,
+                FollowerProgress::Ordered => false,
+                FollowerProgress::Following { next, unacked } => {
                     follower.owes_note && takes_note(*next, self.isr.contains(&node), self.epoch_start)
                         || *next < self.log_end && in_flight(unacked) < self.in_flight_max(node)
                 }
@@ -110,7 +110,7 @@ impl Leader {
             return false;
         };
         let is_idle = match &follower.progress {
-            Progress::Following { next, unacked } => *next == self.log_end && unacked.is_empty(),
+            FollowerProgress::Following { next, unacked } => *next == self.log_end && unacked.is_empty(),
             _ => false,
         };
         follower.owes_note =
@@ -123,7 +123,7 @@ impl Leader {
     pub fn schedule_high_watermark(&mut self) -> bool {
         let mut has_scheduled = false;
         for (node, follower) in &mut self.followers {
-            let has_all = matches!(follower.progress, Progress::Following { next, .. } if next == self.log_end);
+            let has_all = matches!(follower.progress, FollowerProgress::Following { next, .. } if next == self.log_end);
             if has_all && follower.told_high_watermark < self.high_watermark && self.isr.contains(node) {
                 follower.owes_note = true;
                 has_scheduled = true;
@@ -136,7 +136,7 @@ impl Leader {
     pub fn sent(&mut self, node: NodeId, round: u32, offsets: Range<Offset>, bytes: usize) {
         let high_watermark = self.high_watermark;
         if let Some(follower) = self.followers.get_mut(&node).filter(|f| f.round == round)
-            && let Progress::Following { next, unacked } = &mut follower.progress
+            && let FollowerProgress::Following { next, unacked } = &mut follower.progress
         {
             // An empty log that is to begin inside the first batch begins with that batch, and the
             // follower answers where it ends then. What was sent meanwhile would be sent again.

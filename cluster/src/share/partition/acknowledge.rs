@@ -6,8 +6,8 @@ use millrace_engine::Offset;
 use thiserror::Error;
 
 use super::{
-    Counts, Holder, Limits, SharePartition, Waits,
-    runs::{Run, State},
+    Counts, Holder, ShareLimits, SharePartition, Waits,
+    runs::{Run, RunState},
 };
 use crate::share::dead_letters::Cause;
 
@@ -124,10 +124,10 @@ impl SharePartition {
         let (limits, counts) = (&self.limits, &mut *self.counts.borrow_mut());
         let until_ms = now_ms + limits.lock_ms;
         self.runs.change(&ranges, |run, verdict| match verdict {
-            Verdict::Gap => run.set(State::Archived),
+            Verdict::Gap => run.set(RunState::Archived),
             Verdict::Accept => {
                 counts.accepted += run.len() as u64;
-                run.set(State::Acknowledged);
+                run.set(RunState::Acknowledged);
             }
             Verdict::Release => {
                 counts.released += run.len() as u64;
@@ -136,11 +136,11 @@ impl SharePartition {
             }
             Verdict::Reject => {
                 counts.rejected += run.len() as u64;
-                run.set(State::Archiving(Cause::Rejected));
+                run.set(RunState::Archiving(Cause::Rejected));
             }
             Verdict::Renew => {
                 counts.renewed += run.len() as u64;
-                run.state = State::Acquired { holder, until_ms };
+                run.state = RunState::Acquired { holder, until_ms };
                 // The lock duration may have been lowered.
                 self.next_expiry_ms = self.next_expiry_ms.map(|next| next.min(until_ms));
             }
@@ -230,20 +230,20 @@ impl SharePartition {
         self.runs.change_where(
             |_| true,
             is_exhausted,
-            |run| unlock(run, State::Available, limits, counts),
+            |run| unlock(run, RunState::Available, limits, counts),
         );
     }
 }
 
 fn is_held_by(run: &Run, by: Holder) -> bool {
-    matches!(run.state, State::Acquired { holder, .. } if holder == by)
+    matches!(run.state, RunState::Acquired { holder, .. } if holder == by)
 }
 
 /// `retry` is the state of records that have deliveries left.
-fn unlock(run: &mut Run, retry: State, limits: &Limits, counts: &mut Counts) {
+fn unlock(run: &mut Run, retry: RunState, limits: &ShareLimits, counts: &mut Counts) {
     if run.delivery_count < limits.deliveries_max {
         return run.set(retry);
     }
     counts.exhausted += run.len() as u64;
-    run.set(State::Archiving(Cause::DeliveryLimit));
+    run.set(RunState::Archiving(Cause::DeliveryLimit));
 }

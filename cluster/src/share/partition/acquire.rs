@@ -6,7 +6,7 @@ use millrace_engine::{Offset, sync::Usage};
 
 use super::{
     Holder, SharePartition,
-    runs::{Run, State},
+    runs::{Run, RunState},
 };
 
 /// The limits of one share fetch.
@@ -62,9 +62,9 @@ struct Plan {
     taken_of_batch: usize,
     /// The delivery count of the records taken, if they are suspect.
     suspect_count: Option<i16>,
-    /// Locks left under [`Limits::locks_max`](super::Limits::locks_max).
+    /// Locks left under [`ShareLimits::locks_max`](super::ShareLimits::locks_max).
     free_locks: usize,
-    /// Runs left under [`Limits::runs_max`](super::Limits::runs_max).
+    /// Runs left under [`ShareLimits::runs_max`](super::ShareLimits::runs_max).
     free_runs: usize,
 }
 
@@ -99,7 +99,7 @@ impl SharePartition {
         self.acquirable().filter(|(next, _)| *next < log_end)
     }
 
-    /// The runs that count toward [`Limits::runs_max`](super::Limits::runs_max). Each unfinished record counts as a
+    /// The runs that count toward [`ShareLimits::runs_max`](super::ShareLimits::runs_max). Each unfinished record counts as a
     /// run, since acknowledgements can make it one.
     #[must_use]
     pub fn run_usage(&self) -> Usage {
@@ -136,16 +136,16 @@ impl SharePartition {
         let mut acquired: Vec<Acquired> = Vec::new();
         self.runs.change(&plan.actions, |run, action| {
             if *action == Action::Skip {
-                return run.set(State::Archived);
+                return run.set(RunState::Archived);
             }
             assert!(
-                run.state == State::Available && run.delivery_count < deliveries_max,
+                run.state == RunState::Available && run.delivery_count < deliveries_max,
                 "{run:?} is acquired, with a limit of {deliveries_max} deliveries"
             );
             counts.delivered += run.len() as u64;
             counts.redelivered += if run.delivery_count > 0 { run.len() as u64 } else { 0 };
             let holder = demand.holder;
-            run.state = State::Acquired { holder, until_ms };
+            run.state = RunState::Acquired { holder, until_ms };
             run.delivery_count += 1;
             run.delivery_size = u16::try_from(plan.taken).unwrap_or(u16::MAX);
             match acquired.last_mut() {

@@ -34,7 +34,7 @@ pub use self::{
     writes::{Version, Write},
 };
 use self::{
-    runs::{Run, Runs, State},
+    runs::{Run, RunState, Runs},
     waits::Delay,
     writes::Writes,
 };
@@ -43,9 +43,9 @@ use super::{
     state::{BATCHES_MAX, DeliveryState, LARGE_BATCHES_MAX, StateBatch},
 };
 
-/// The highest [`Limits::runs_max`] for a state that fits one call. A moving log start may add one more run.
+/// The highest [`ShareLimits::runs_max`] for a state that fits one call. A moving log start may add one more run.
 pub const RUNS_MAX: usize = BATCHES_MAX - 1;
-/// The highest [`Limits::runs_max`] for a larger state. A waiting record between finished ones takes two runs.
+/// The highest [`ShareLimits::runs_max`] for a larger state. A waiting record between finished ones takes two runs.
 pub const LARGE_RUNS_MAX: usize = 300_000;
 // The stored state lags behind the leader's, and may have finished batches that the leader has joined.
 const _: () = assert!(LARGE_RUNS_MAX < LARGE_BATCHES_MAX * 15 / 16);
@@ -56,7 +56,7 @@ pub struct Holder(pub u64);
 
 /// The settings that apply to a share partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Limits {
+pub struct ShareLimits {
     /// How long a lock lasts.
     pub lock_ms: i64,
     /// Deliveries of one record.
@@ -98,7 +98,7 @@ pub struct Counts {
 pub struct SharePartition {
     runs: Runs,
     writes: Writes,
-    limits: Limits,
+    limits: ShareLimits,
     waits: Waits,
     delay: Delay,
     /// No lock or wait ends before this.
@@ -114,7 +114,7 @@ impl SharePartition {
     /// A partition that the group has never used. Nothing is acquired until `start` is committed:
     /// the next leader might otherwise choose a later one.
     #[must_use]
-    pub fn begin(start: Offset, limits: Limits, counts: Rc<RefCell<Counts>>) -> Self {
+    pub fn begin(start: Offset, limits: ShareLimits, counts: Rc<RefCell<Counts>>) -> Self {
         let mut partition = Self::load(start, &[], limits, counts);
         partition.write_all_again();
         partition
@@ -123,17 +123,17 @@ impl SharePartition {
     /// A partition with the stored state. Its deliveries and acknowledgements are counted in
     /// `counts`.
     #[must_use]
-    pub fn load(start: Offset, batches: &[StateBatch], limits: Limits, counts: Rc<RefCell<Counts>>) -> Self {
+    pub fn load(start: Offset, batches: &[StateBatch], limits: ShareLimits, counts: Rc<RefCell<Counts>>) -> Self {
         let runs = batches.iter().map(|batch| {
             let state = match batch.state {
-                DeliveryState::Available => State::Available,
-                DeliveryState::Acknowledged => State::Acknowledged,
-                DeliveryState::Archived => State::Archived,
+                DeliveryState::Available => RunState::Available,
+                DeliveryState::Acknowledged => RunState::Acknowledged,
+                DeliveryState::Archived => RunState::Archived,
                 // The cause is not stored.
                 DeliveryState::Archiving if batch.delivery_count < limits.deliveries_max => {
-                    State::Archiving(Cause::Rejected)
+                    RunState::Archiving(Cause::Rejected)
                 }
-                DeliveryState::Archiving => State::Archiving(Cause::DeliveryLimit),
+                DeliveryState::Archiving => RunState::Archiving(Cause::DeliveryLimit),
             };
             let offsets = Offset(batch.first_offset)..Offset(batch.last_offset.saturating_add(1));
             Run::stored(offsets, state, batch.delivery_count)
@@ -154,7 +154,7 @@ impl SharePartition {
     }
 
     /// Applies changed settings. Locks keep their deadlines.
-    pub fn set_limits(&mut self, limits: Limits) {
+    pub fn set_limits(&mut self, limits: ShareLimits) {
         let before = std::mem::replace(&mut self.limits, limits);
         if limits.deliveries_max < before.deliveries_max {
             self.give_up_exhausted();
@@ -198,7 +198,7 @@ impl SharePartition {
         self.runs.change(&[(start..log_start, ())], |run, ()| {
             if run.state.is_pending() {
                 self.deleted += run.len() as u64;
-                run.set(State::Archived);
+                run.set(RunState::Archived);
             }
         });
     }
@@ -217,7 +217,7 @@ impl SharePartition {
         }
         let runs = self.runs.search(|page| page.tally.archiving > 0);
         let due = runs.filter_map(|run| match run.state {
-            State::Archiving(cause) => Some(Undelivered {
+            RunState::Archiving(cause) => Some(Undelivered {
                 first_offset: run.first.0,
                 last_offset: run.end.0 - 1,
                 delivery_count: run.delivery_count,
@@ -238,6 +238,6 @@ impl SharePartition {
     pub fn archive(&mut self, sent: &[Undelivered]) {
         let offsets = |sent: &Undelivered| (Offset(sent.first_offset)..Offset(sent.last_offset + 1), ());
         let sent: Vec<_> = sent.iter().map(offsets).collect();
-        self.runs.change(&sent, |run, ()| run.set(State::Archived));
+        self.runs.change(&sent, |run, ()| run.set(RunState::Archived));
     }
 }

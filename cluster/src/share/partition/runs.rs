@@ -15,7 +15,7 @@ use crate::{
 };
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum State {
+pub(super) enum RunState {
     Available,
     Acquired {
         holder: Holder,
@@ -31,7 +31,7 @@ pub(super) enum State {
     Archived,
 }
 
-impl State {
+impl RunState {
     /// Whether the records are unlocked, and will be delivered now or later.
     pub(super) fn is_pending(self) -> bool {
         matches!(self, Self::Available | Self::Waiting { .. })
@@ -51,7 +51,7 @@ pub(super) struct Run {
     pub(super) first: Offset,
     /// The offset after the last one.
     pub(super) end: Offset,
-    pub(super) state: State,
+    pub(super) state: RunState,
     pub(super) delivery_count: i16,
     /// How many records their last delivery had; 0 once they will not be delivered again.
     pub(super) delivery_size: u16,
@@ -65,7 +65,7 @@ impl Run {
         Self {
             first: offsets.start,
             end: offsets.end,
-            state: State::Available,
+            state: RunState::Available,
             delivery_count: 0,
             delivery_size: 0,
             is_unwritten: false,
@@ -73,12 +73,12 @@ impl Run {
     }
 
     /// A run that was loaded. Available records are assumed to have been delivered together.
-    pub(super) fn stored(offsets: Range<Offset>, state: State, delivery_count: i16) -> Self {
+    pub(super) fn stored(offsets: Range<Offset>, state: RunState, delivery_count: i16) -> Self {
         let len = u16::try_from(offsets.end.0.saturating_sub(offsets.start.0)).unwrap_or(u16::MAX);
         Self {
             state,
             delivery_count: delivery_count.max(0),
-            delivery_size: if state == State::Available { len } else { 0 },
+            delivery_size: if state == RunState::Available { len } else { 0 },
             ..Self::fresh(offsets)
         }
     }
@@ -88,7 +88,7 @@ impl Run {
     }
 
     /// Changes to a state that is stored.
-    pub(super) fn set(&mut self, state: State) {
+    pub(super) fn set(&mut self, state: RunState) {
         self.state = state;
         self.is_unwritten = true;
         if !state.is_pending() {
@@ -97,22 +97,22 @@ impl Run {
     }
 
     fn is_finished(&self) -> bool {
-        matches!(self.state, State::Acknowledged | State::Archived)
+        matches!(self.state, RunState::Acknowledged | RunState::Archived)
     }
 
     /// Whether one change may turn this run into `next`.
     fn may_become(&self, next: &Self) -> bool {
-        let is_delivery = self.state == State::Available && matches!(next.state, State::Acquired { .. });
+        let is_delivery = self.state == RunState::Available && matches!(next.state, RunState::Acquired { .. });
         let is_allowed = match (self.state, next.state) {
-            (State::Acquired { holder, .. }, State::Acquired { holder: next, .. }) => holder == next,
-            (State::Acquired { .. }, _) | (State::Archiving(_), State::Archived) => true,
-            (State::Available, next) => next != State::Acknowledged,
-            (State::Waiting { .. }, next) => !matches!(next, State::Acquired { .. } | State::Acknowledged),
+            (RunState::Acquired { holder, .. }, RunState::Acquired { holder: next, .. }) => holder == next,
+            (RunState::Acquired { .. }, _) | (RunState::Archiving(_), RunState::Archived) => true,
+            (RunState::Available, next) => next != RunState::Acknowledged,
+            (RunState::Waiting { .. }, next) => !matches!(next, RunState::Acquired { .. } | RunState::Acknowledged),
             (state, next) => state == next,
         };
         // Only locks and backoffs are not stored.
         let is_stored_alike = next.state == self.state || self.state.is_pending() && next.state.is_pending();
-        let needs_write = !is_stored_alike && !matches!(next.state, State::Acquired { .. });
+        let needs_write = !is_stored_alike && !matches!(next.state, RunState::Acquired { .. });
         is_allowed
             && next.delivery_count == self.delivery_count + i16::from(is_delivery)
             && (next.is_unwritten || !needs_write)
@@ -137,11 +137,11 @@ impl Tally {
 
     fn add(&mut self, run: &Run) {
         match run.state {
-            State::Available => self.available += run.len(),
-            State::Waiting { .. } => self.waiting += run.len(),
-            State::Acquired { .. } => self.locked += run.len(),
-            State::Archiving(_) => self.archiving += run.len(),
-            State::Acknowledged | State::Archived => self.finished_runs += 1,
+            RunState::Available => self.available += run.len(),
+            RunState::Waiting { .. } => self.waiting += run.len(),
+            RunState::Acquired { .. } => self.locked += run.len(),
+            RunState::Archiving(_) => self.archiving += run.len(),
+            RunState::Acknowledged | RunState::Archived => self.finished_runs += 1,
         }
         self.unwritten_runs += usize::from(run.is_unwritten);
     }
@@ -267,7 +267,7 @@ impl Runs {
             &[]
         };
         let mut candidates = search(pages, |page| page.tally.available > 0);
-        let found = candidates.find(|run| run.end > offset && run.state == State::Available);
+        let found = candidates.find(|run| run.end > offset && run.state == RunState::Available);
         let mut run = found.copied().unwrap_or_else(|| Run::fresh(self.end()..Offset::MAX));
         run.first = run.first.max(offset);
         run
@@ -419,7 +419,7 @@ fn join(runs: &mut Vec<Run>, next: Run, is_condensed: bool) {
         }
         Some(last) if is_condensed && is_settled(last) && is_settled(&next) => {
             last.end = next.end;
-            last.state = State::Archived;
+            last.state = RunState::Archived;
         }
         _ => runs.push(next),
     }

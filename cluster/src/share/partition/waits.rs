@@ -7,7 +7,7 @@ use millrace_engine::Offset;
 
 use super::{
     SharePartition, Supply,
-    runs::{Run, State},
+    runs::{Run, RunState},
 };
 
 /// Waits end at multiples of this, so that neighbouring records share a run, a timer and a read.
@@ -39,16 +39,16 @@ impl Waits {
     }
 
     /// The state of a record whose delivery with this number has just failed.
-    pub(super) fn after_failure(&self, now_ms: i64, delivery_count: i16) -> State {
+    pub(super) fn after_failure(&self, now_ms: i64, delivery_count: i16) -> RunState {
         if self.backoff_ms == 0 {
-            return State::Available;
+            return RunState::Available;
         }
         let until_ms = deadline(now_ms, self.backoff_after(delivery_count));
-        State::Waiting { until_ms }
+        RunState::Waiting { until_ms }
     }
 
     fn is_resumed(&self, run: &Run, now_ms: i64, led_since_ms: i64) -> bool {
-        let has_failed = run.state == State::Available && run.delivery_count > 0;
+        let has_failed = run.state == RunState::Available && run.delivery_count > 0;
         has_failed && self.after_failure(led_since_ms, run.delivery_count).deadline_ms() > Some(now_ms)
     }
 }
@@ -181,8 +181,11 @@ impl SharePartition {
     }
 
     pub(super) fn end_backoffs(&mut self, now_ms: i64) {
-        let is_due = |run: &Run| matches!(run.state, State::Waiting { until_ms } if until_ms <= now_ms);
-        self.runs
-            .change_where(|page| page.is_due(now_ms), is_due, |run| run.state = State::Available);
+        let is_due = |run: &Run| matches!(run.state, RunState::Waiting { until_ms } if until_ms <= now_ms);
+        self.runs.change_where(
+            |page| page.is_due(now_ms),
+            is_due,
+            |run| run.state = RunState::Available,
+        );
     }
 }

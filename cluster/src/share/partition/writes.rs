@@ -7,7 +7,7 @@ use millrace_engine::Offset;
 
 use super::{
     SharePartition,
-    runs::{Run, State},
+    runs::{Run, RunState},
 };
 use crate::share::state::{DeliveryState, StateBatch};
 
@@ -119,11 +119,11 @@ impl SharePartition {
 /// A run as it is stored; `None` for records that no finished delivery has touched.
 fn stored(run: &Run) -> Option<StateBatch> {
     let (state, delivery_count) = match run.state {
-        State::Available | State::Waiting { .. } => (DeliveryState::Available, run.delivery_count),
-        State::Acquired { .. } => (DeliveryState::Available, run.delivery_count - 1),
-        State::Archiving(_) => (DeliveryState::Archiving, run.delivery_count),
-        State::Acknowledged => (DeliveryState::Acknowledged, run.delivery_count),
-        State::Archived => (DeliveryState::Archived, run.delivery_count),
+        RunState::Available | RunState::Waiting { .. } => (DeliveryState::Available, run.delivery_count),
+        RunState::Acquired { .. } => (DeliveryState::Available, run.delivery_count - 1),
+        RunState::Archiving(_) => (DeliveryState::Archiving, run.delivery_count),
+        RunState::Acknowledged => (DeliveryState::Acknowledged, run.delivery_count),
+        RunState::Archived => (DeliveryState::Archived, run.delivery_count),
     };
     (state != DeliveryState::Available || delivery_count > 0).then_some(StateBatch {
         first_offset: run.first.0,

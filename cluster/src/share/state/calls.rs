@@ -9,14 +9,14 @@ use crate::{lag, replica::message::Key};
 /// Operations on one group's states in one partition of `__share_group_state`. No two operations
 /// name the same consumed partition.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub struct Request {
+pub struct StateRequest {
     /// Id of the group.
     pub group: String,
     /// Each with the partition that the group consumes.
     pub operations: Vec<(Key, Operation)>,
 }
 
-/// A result for each operation of a [`Request`], or an error for all.
+/// A result for each operation of a [`StateRequest`], or an error for all.
 pub type Response = Result<Vec<Result<Answer, StateError>>, StateError>;
 
 /// An operation on the state of one share partition.
@@ -55,14 +55,14 @@ pub enum Answer {
     /// The change is committed.
     Done,
     /// For [`Operation::Read`].
-    Stored(Stored),
+    Stored(StoredState),
     /// For [`Operation::Summarize`]; `None` if there is no state.
     Summary(Option<Summary>),
 }
 
 /// The durable state of a share partition.
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub struct Stored {
+pub struct StoredState {
     /// Differs after every reset or deletion. Compare it only for equality.
     pub state_epoch: i32,
     /// Everything below is done. `None` until the first write, whose leader chooses it.
@@ -71,7 +71,7 @@ pub struct Stored {
     pub batches: Vec<StateBatch>,
 }
 
-impl Stored {
+impl StoredState {
     /// The state without the offsets from `end` on; `None` if it has no such offsets.
     #[must_use]
     pub fn truncated(&self, end: i64) -> Option<Self> {
@@ -105,11 +105,11 @@ pub struct Update {
 /// How far a share group has come in a partition.
 #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Summary {
-    /// As in [`Stored`].
+    /// As in [`StoredState`].
     pub state_epoch: i32,
     /// Epoch of the latest leader that has read the state, or under which it was reset; else -1.
     pub leader_epoch: i32,
-    /// As in [`Stored`].
+    /// As in [`StoredState`].
     pub start_offset: Option<i64>,
     /// Offsets from the start offset on that are acknowledged or archived (KIP-1226).
     pub delivery_complete_count: i64,

@@ -16,17 +16,17 @@ use millrace_engine::{Offset, PartitionKey, sync::Usage};
 use uuid::Uuid;
 
 use super::{
-    BATCHES_MAX, LARGE_BATCHES_MAX, ShareKey, StateBatch, StateError, Stored, Summary, Update,
+    BATCHES_MAX, LARGE_BATCHES_MAX, ShareKey, StateBatch, StateError, StoredState, Summary, Update,
     batches::{self, Merged, StateBatches},
     calls::{Answer, Operation},
     large_calls::used_percent,
-    records::{Change, Fields, GROUP_BYTES_MAX},
+    records::{Fields, GROUP_BYTES_MAX, StateChange},
 };
 
 /// Memory of a state without its group's id and its batches: its entry in a half-full tree.
 const STATE_BYTES: usize = 192;
 
-struct State {
+struct PartitionState {
     state_epoch: i32,
     leader_epoch: i32,
     start_offset: Option<i64>,
@@ -36,11 +36,11 @@ struct State {
 
 /// What the driver does next for an operation.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Step {
+pub enum OperationStep {
     /// Sends this response. No record is needed.
     Respond(Answer),
     /// Commits a record with this change.
-    Write(Change),
+    Write(StateChange),
 }
 
 /// The committed states of one partition of `__share_group_state`.
@@ -50,7 +50,7 @@ pub enum Step {
 /// operations may be between these steps, but [exclusive](Operation::is_exclusive) ones only if
 /// they were decided together. Loading is `apply` for each record.
 pub struct Coordinator {
-    states: BTreeMap<ShareKey, State>,
+    states: BTreeMap<ShareKey, PartitionState>,
     /// Memory of the states of this coordinator and its siblings.
     bytes: Rc<Cell<usize>>,
     /// The part of `bytes` that batches take.
@@ -67,7 +67,7 @@ fn recorded_count(complete_count: i64) -> i32 {
     i32::try_from(complete_count).unwrap_or(i32::MAX)
 }
 
-impl State {
+impl PartitionState {
     /// The batches after an update.
     fn merged(&self, start_offset: Option<i64>, batches: &[StateBatch]) -> Merged {
         self.batches
@@ -162,7 +162,7 @@ impl Coordinator {
         operation: &Operation,
         log_end: Offset,
         now_ms: i64,
-    ) -> Result<Step, StateError> {
+    ) -> Result<OperationStep, StateError> {
         if !(1..=GROUP_BYTES_MAX).contains(&key.group.len()) {
             return Err(StateError::invalid("a group's id has 1 to 32,767 bytes"));
         }
@@ -180,11 +180,11 @@ impl Coordinator {
             Operation::Reset { start_offset, .. } => {
                 Some(self.replacement(key, Some(start_offset), log_end, now_ms)?)
             }
-            Operation::Delete { .. } => Some(Change::Removal),
+            Operation::Delete { .. } => Some(StateChange::Removal),
         };
         match change {
-            Some(change) => Ok(Step::Write(change)),
-            None => self.answer(key, operation).map(Step::Respond),
+            Some(change) => Ok(OperationStep::Write(change)),
+            None => self.answer(key, operation).map(OperationStep::Respond),
         }
     }
 
@@ -197,7 +197,7 @@ impl Coordinator {
         match operation {
             Operation::Read { leader_epoch } => self.read_from(key, *leader_epoch, 0).map(Answer::Stored),
             Operation::Write(update) => self.state_of(key, update).map(|_| Answer::Done),
-            Operation::Summarize => Ok(Answer::Summary(self.states.get(key).map(State::summary))),
+            Operation::Summarize => Ok(Answer::Summary(self.states.get(key).map(PartitionState::summary))),
             Operation::Initialize { .. } | Operation::Reset { .. } | Operation::Delete { .. } => Ok(Answer::Done),
         }
     }
@@ -207,12 +207,12 @@ impl Coordinator {
     ///
     /// # Errors
     /// The state was reset or deleted, or a later leader has read it.
-    pub fn read_from(&self, key: &ShareKey, leader_epoch: i32, offset: i64) -> Result<Stored, StateError> {
+    pub fn read_from(&self, key: &ShareKey, leader_epoch: i32, offset: i64) -> Result<StoredState, StateError> {
         let state = self.state_for(key, leader_epoch)?;
         if state.leader_epoch != leader_epoch {
             return Err(StateError::unavailable("the state was reset while it was read"));
         }
-        Ok(Stored {
+        Ok(StoredState {
             state_epoch: state.state_epoch,
             start_offset: state.start_offset,
             batches: state.batches.from(offset).take(BATCHES_MAX).collect(),
@@ -220,7 +220,7 @@ impl Coordinator {
     }
 
     /// The state, unless the leader of this epoch is fenced.
-    fn state_for(&self, key: &ShareKey, leader_epoch: i32) -> Result<&State, StateError> {
+    fn state_for(&self, key: &ShareKey, leader_epoch: i32) -> Result<&PartitionState, StateError> {
         match self.states.get(key) {
             None => Err(StateError::NotInitialized),
             Some(state) if state.leader_epoch > leader_epoch => Err(StateError::FencedLeaderEpoch),
@@ -229,7 +229,7 @@ impl Coordinator {
     }
 
     /// The state that an update is meant for.
-    fn state_of(&self, key: &ShareKey, update: &Update) -> Result<&State, StateError> {
+    fn state_of(&self, key: &ShareKey, update: &Update) -> Result<&PartitionState, StateError> {
         let state = self.state_for(key, update.leader_epoch)?;
         (state.state_epoch == update.state_epoch)
             .then_some(state)
@@ -237,10 +237,10 @@ impl Coordinator {
     }
 
     /// The record that fences earlier leaders, unless they are fenced already.
-    fn fence(&self, key: &ShareKey, leader_epoch: i32) -> Result<Option<Change>, StateError> {
+    fn fence(&self, key: &ShareKey, leader_epoch: i32) -> Result<Option<StateChange>, StateError> {
         let state = self.state_for(key, leader_epoch)?;
         Ok((state.leader_epoch < leader_epoch).then(|| {
-            Change::Update(Fields {
+            StateChange::Update(Fields {
                 state_epoch: state.state_epoch,
                 leader_epoch,
                 start_offset: None,
@@ -250,7 +250,7 @@ impl Coordinator {
         }))
     }
 
-    fn update(&self, key: &ShareKey, update: &Update) -> Result<Change, StateError> {
+    fn update(&self, key: &ShareKey, update: &Update) -> Result<StateChange, StateError> {
         if update.start_offset < 0 || update.batches.len() > BATCHES_MAX || !batches::are_valid(&update.batches) {
             let reason = format_args!("a write has at most {BATCHES_MAX} sorted batches, and no negative number");
             return Err(StateError::invalid(reason));
@@ -261,7 +261,7 @@ impl Coordinator {
         if growth > 0 && (merged.len > LARGE_BATCHES_MAX || self.bytes() + growth > self.bytes_max.get()) {
             return Err(StateError::NoRoom);
         }
-        Ok(Change::Update(Fields {
+        Ok(StateChange::Update(Fields {
             state_epoch: update.state_epoch,
             leader_epoch: update.leader_epoch,
             start_offset: Some(update.start_offset),
@@ -276,7 +276,7 @@ impl Coordinator {
         start_offset: Option<i64>,
         log_end: Offset,
         now_ms: i64,
-    ) -> Result<Change, StateError> {
+    ) -> Result<StateChange, StateError> {
         if start_offset.is_some_and(|offset| offset < 0) {
             return Err(StateError::invalid("a start offset cannot be negative"));
         }
@@ -295,7 +295,7 @@ impl Coordinator {
             delivery_complete_count: if start_offset.is_some() { 0 } else { -1 },
             batches: Vec::new(),
         };
-        Ok(Change::Snapshot {
+        Ok(StateChange::Snapshot {
             fields,
             created_ms: now_ms,
             written_ms: now_ms,
@@ -303,15 +303,15 @@ impl Coordinator {
     }
 
     /// Applies a committed record.
-    pub fn apply(&mut self, key: &ShareKey, change: Change) {
-        let charge = |state: Option<&State>| state.map_or(0, |state| bytes_of(key, state.batches.len()));
+    pub fn apply(&mut self, key: &ShareKey, change: StateChange) {
+        let charge = |state: Option<&PartitionState>| state.map_or(0, |state| bytes_of(key, state.batches.len()));
         let before = charge(self.states.get(key));
         let batch_charge =
-            |state: Option<&State>| state.map_or(0, |state| state.batches.len() * size_of::<StateBatch>());
+            |state: Option<&PartitionState>| state.map_or(0, |state| state.batches.len() * size_of::<StateBatch>());
         let batches_before = batch_charge(self.states.get(key));
         match change {
-            Change::Snapshot { fields, created_ms, .. } => {
-                let state = State {
+            StateChange::Snapshot { fields, created_ms, .. } => {
+                let state = PartitionState {
                     state_epoch: fields.state_epoch,
                     leader_epoch: fields.leader_epoch,
                     start_offset: fields.start_offset,
@@ -322,7 +322,7 @@ impl Coordinator {
             }
             // An earlier leader's update counts, too. The record that fences that leader may have
             // failed and still be in the log, and the update was then confirmed.
-            Change::Update(fields) => {
+            StateChange::Update(fields) => {
                 if let Some(state) = (self.states.get_mut(key)).filter(|state| state.state_epoch == fields.state_epoch)
                 {
                     let merged = state.merged(fields.start_offset, &fields.batches);
@@ -331,7 +331,7 @@ impl Coordinator {
                     state.leader_epoch = state.leader_epoch.max(fields.leader_epoch);
                 }
             }
-            Change::Removal => drop(self.states.remove(key)),
+            StateChange::Removal => drop(self.states.remove(key)),
         }
         self.bytes.set(self.bytes.get() + charge(self.states.get(key)) - before);
         let batches_after = batch_charge(self.states.get(key));
@@ -340,7 +340,7 @@ impl Coordinator {
 
     /// The one record that restores a state, whatever the log has before it.
     #[must_use]
-    pub fn snapshot(&self, key: &ShareKey, now_ms: i64) -> Option<Change> {
+    pub fn snapshot(&self, key: &ShareKey, now_ms: i64) -> Option<StateChange> {
         let state = self.states.get(key)?;
         let fields = Fields {
             state_epoch: state.state_epoch,
@@ -351,7 +351,7 @@ impl Coordinator {
                 .map_or(-1, |_| recorded_count(state.batches.complete_count())),
             batches: state.batches.from(0).collect(),
         };
-        Some(Change::Snapshot {
+        Some(StateChange::Snapshot {
             fields,
             created_ms: state.created_ms,
             written_ms: now_ms,
@@ -376,7 +376,7 @@ impl Coordinator {
         states.take_while(move |(key, _)| key.partition.topic == topic)
     }
 
-    fn starting_at(&self, topic: Uuid) -> impl Iterator<Item = (&ShareKey, &State)> {
+    fn starting_at(&self, topic: Uuid) -> impl Iterator<Item = (&ShareKey, &PartitionState)> {
         self.states
             .range(ShareKey::new("", PartitionKey { topic, partition: 0 })..)
     }

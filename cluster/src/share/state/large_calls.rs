@@ -3,7 +3,7 @@
 use millrace_engine::sync::Usage;
 use rkyv::{Archive, Deserialize, Serialize};
 
-use super::{BATCHES_MAX, StateError, Stored, Update};
+use super::{BATCHES_MAX, StateError, StoredState, Update};
 use crate::replica::message::Key;
 
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -33,7 +33,7 @@ pub enum LargeOperation {
 #[derive(Archive, Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub enum LargeAnswer {
     /// For [`LargeOperation::ReadFrom`].
-    Part(Stored),
+    Part(StoredState),
     /// The write is committed.
     Written {
         /// The coordinator's memory in use, of half its limit. Leaders stop large states from growing before 100.
@@ -49,7 +49,7 @@ pub fn used_percent(usage: Usage) -> u8 {
     u8::try_from(usage.used.saturating_mul(100) / usage.limit.max(1)).unwrap_or(u8::MAX)
 }
 
-impl Stored {
+impl StoredState {
     /// The offset from which to read on, if this part of a state has filled its call.
     #[must_use]
     pub fn continued_at(&self) -> Option<i64> {

@@ -15,8 +15,8 @@ pub mod records;
 pub(super) use self::batches::{DETAILED_MAX, LARGE_BATCHES_MAX};
 pub use self::{
     batches::{BATCHES_MAX, DeliveryState, StateBatch},
-    calls::{Stored, Summary, Update},
-    coordinator::{Coordinator, Step},
+    calls::{StoredState, Summary, Update},
+    coordinator::{Coordinator, OperationStep},
     error::StateError,
     key::{InvalidKey, ShareKey},
 };

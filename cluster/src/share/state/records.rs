@@ -24,7 +24,7 @@ pub(crate) const GROUP_BYTES_MAX: usize = i16::MAX as usize;
 
 /// The change that one record makes to a state.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Change {
+pub enum StateChange {
     /// Replaces the whole state.
     Snapshot {
         /// The new state.
@@ -43,7 +43,7 @@ pub enum Change {
 /// The fields of both snapshots and updates.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fields {
-    /// As in [`Stored`](super::Stored).
+    /// As in [`StoredState`](super::StoredState).
     pub state_epoch: i32,
     /// As in [`Summary`](super::Summary).
     pub leader_epoch: i32,
@@ -61,15 +61,15 @@ pub struct Fields {
 /// # Panics
 /// If the group's id is longer than [`GROUP_BYTES_MAX`].
 #[must_use]
-pub fn encode(key: &ShareKey, change: &Change) -> (Bytes, Option<Bytes>) {
+pub fn encode(key: &ShareKey, change: &StateChange) -> (Bytes, Option<Bytes>) {
     let (kind, value) = match change {
-        Change::Snapshot {
+        StateChange::Snapshot {
             fields,
             created_ms,
             written_ms,
         } => (SNAPSHOT, Some(encode_value(fields, Some([*created_ms, *written_ms])))),
-        Change::Update(fields) => (UPDATE, Some(encode_value(fields, None))),
-        Change::Removal => (SNAPSHOT, None),
+        StateChange::Update(fields) => (UPDATE, Some(encode_value(fields, None))),
+        StateChange::Removal => (SNAPSHOT, None),
     };
     let mut out = Vec::with_capacity(24 + key.group.len());
     out.put_i16(kind);
@@ -112,20 +112,20 @@ fn encode_value(fields: &Fields, times: Option<[i64; 2]>) -> Bytes {
 
 /// The share partition of a record and its change. `None` if the bytes are not such a record.
 #[must_use]
-pub fn decode(mut key: &[u8], value: Option<&[u8]>) -> Option<(ShareKey, Change)> {
+pub fn decode(mut key: &[u8], value: Option<&[u8]>) -> Option<(ShareKey, StateChange)> {
     let (kind, len) = (key.try_get_i16().ok()?, key.try_get_i16().ok()?);
     let group = str::from_utf8(key.split_off(..usize::try_from(len).ok()?)?).ok()?;
     let (topic, partition) = (Uuid::from_u128(key.try_get_u128().ok()?), key.try_get_u32().ok()?);
     let change = match (kind, value) {
         _ if group.is_empty() || !key.is_empty() => return None,
-        (SNAPSHOT, None) => Change::Removal,
+        (SNAPSHOT, None) => StateChange::Removal,
         (SNAPSHOT | UPDATE, Some(value)) => decode_value(value, kind == SNAPSHOT)?,
         _ => return None,
     };
     Some((ShareKey::new(group, PartitionKey { topic, partition }), change))
 }
 
-fn decode_value(mut from: &[u8], is_snapshot: bool) -> Option<Change> {
+fn decode_value(mut from: &[u8], is_snapshot: bool) -> Option<StateChange> {
     if from.try_get_i16().ok()? != VALUE_VERSION {
         return None;
     }
@@ -153,12 +153,12 @@ fn decode_value(mut from: &[u8], is_snapshot: bool) -> Option<Change> {
         Some(())
     })?;
     batches::are_valid(&fields.batches).then_some(match times {
-        Some((created_ms, written_ms)) => Change::Snapshot {
+        Some((created_ms, written_ms)) => StateChange::Snapshot {
             fields,
             created_ms,
             written_ms,
         },
-        None => Change::Update(fields),
+        None => StateChange::Update(fields),
     })
 }
 

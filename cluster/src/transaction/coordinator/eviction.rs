@@ -13,14 +13,14 @@ use std::sync::Arc;
 
 use millrace_engine::{kafka_batch::Outcome, sync::Usage};
 
-use super::{Complete, Coordinator, Empty, Entry, Request, TransactionConfig, TransactionError};
+use super::{Complete, Coordinator, Empty, TransactionConfig, TransactionError, TransactionRequest, TransactionSlot};
 
 /// Time for which an id is kept after its only commit, so that a retry of EndTxn finds it, ms.
 const COMMITTED_KEPT_MS: i64 = 10_000;
 /// Time for which an id is kept if it has had several producers or transactions, ms.
 const REUSED_KEPT_MS: i64 = 24 * 60 * 60 * 1_000;
 
-impl Entry {
+impl TransactionSlot {
     /// The time from which the id may be evicted, if it has no transaction and no record is due.
     pub(super) fn spare_from_ms(&self, config: &TransactionConfig) -> Option<i64> {
         let current = self
@@ -86,8 +86,13 @@ impl Coordinator {
     }
 
     /// Fences a producer that resumes an id which may have been evicted.
-    pub(super) fn check_not_evicted(&self, id: &str, request: &Request, now: i64) -> Result<(), TransactionError> {
-        let resumes = matches!(request, Request::Init { expected: Some(_), .. });
+    pub(super) fn check_not_evicted(
+        &self,
+        id: &str,
+        request: &TransactionRequest,
+        now: i64,
+    ) -> Result<(), TransactionError> {
+        let resumes = matches!(request, TransactionRequest::Init { expected: Some(_), .. });
         let has_evicted = self
             .evicted_ms
             .is_some_and(|ms| now < ms.saturating_add(self.config.expiration_ms));

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use millrace_cluster::{
     cores::{
-        Load,
+        PartitionLoad,
         balancer::{Balancer, Layout},
         pins::{self, Reserved},
     },
@@ -32,7 +32,7 @@ impl Node {
 
     /// Makes one check at this hour, and returns the number of its transfers.
     fn check(&mut self, balancer: &mut Balancer, hour: u64, work: impl Fn(PartitionKey) -> u64) -> usize {
-        let loads = self.placement.iter().map(|(key, core)| Load {
+        let loads = self.placement.iter().map(|(key, core)| PartitionLoad {
             key: *key,
             core: core.index(),
             work: work(*key),

@@ -8,7 +8,7 @@ use millrace_cluster::{
     },
     peer::{Hello, HelloAnswer, Introduction, StreamKind},
     replica::{
-        call::{Call, CallKind, Refusal, Reply},
+        call::{Call, CallKind, CallRefusal, Reply},
         frames::{Shipment, decode_requests, decode_responses, encode_requests, encode_responses},
         message::{Answer, FollowerStatus, LogEnds, Order, Request},
     },
@@ -303,11 +303,14 @@ fn call_reply_3() {
     };
     let replies = [
         ("response", reply(None, b"a response")),
-        ("not leader", reply(Some(Refusal::NotLeader), b"")),
-        ("elsewhere", reply(Some(Refusal::Elsewhere { shard: ShardId(5) }), b"")),
-        ("not served", reply(Some(Refusal::NotServed), b"")),
-        ("busy", reply(Some(Refusal::Busy), b"")),
-        ("too large", reply(Some(Refusal::TooLarge { bytes: 3 << 20 }), b"")),
+        ("not leader", reply(Some(CallRefusal::NotLeader), b"")),
+        (
+            "elsewhere",
+            reply(Some(CallRefusal::Elsewhere { shard: ShardId(5) }), b""),
+        ),
+        ("not served", reply(Some(CallRefusal::NotServed), b"")),
+        ("busy", reply(Some(CallRefusal::Busy), b"")),
+        ("too large", reply(Some(CallRefusal::TooLarge { bytes: 3 << 20 }), b"")),
     ];
     check(
         "call-reply-3",

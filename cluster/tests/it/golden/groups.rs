@@ -20,7 +20,7 @@ const SINCE_MS: i64 = 1_700_000_000_000;
 #[test]
 fn positions_25() {
     use millrace_cluster::{
-        group::positions::{Answer, Log, Question},
+        group::positions::{Answer, PartitionExtent, Question},
         metadata::record,
     };
     let key = millrace_engine::PartitionKey {
@@ -28,7 +28,7 @@ fn positions_25() {
         partition: 7,
     };
     let question = Question {
-        logs: vec![Log {
+        logs: vec![PartitionExtent {
             key: key.into(),
             start: Offset(3),
             end: Offset(90),

@@ -7,10 +7,10 @@ use millrace_cluster::{
     share::{
         dead_letters::{Appended, DeadLetterError},
         state::{
-            DeliveryState, ShareKey, StateBatch, StateError, Stored, Summary, Update,
-            calls::{Answer, LeaderRequest, LeaderResponse, Operation, Request, Response},
+            DeliveryState, ShareKey, StateBatch, StateError, StoredState, Summary, Update,
+            calls::{Answer, LeaderRequest, LeaderResponse, Operation, Response, StateRequest},
             large_calls::{LargeAnswer, LargeOperation, LargeRequest, LargeResponse},
-            records::{self, Change, Fields},
+            records::{self, Fields, StateChange},
         },
     },
 };
@@ -54,7 +54,7 @@ fn share_state_0() {
         delivery_complete_count: -1,
         batches: Vec::new(),
     };
-    let snapshot = |fields| Change::Snapshot {
+    let snapshot = |fields| StateChange::Snapshot {
         fields,
         created_ms: 1_700_000_000_000,
         written_ms: 1_700_000_000_999,
@@ -62,8 +62,8 @@ fn share_state_0() {
     let changes = [
         ("initialized", snapshot(initialized)),
         ("snapshot", snapshot(in_use.clone())),
-        ("update", Change::Update(in_use)),
-        ("removal", Change::Removal),
+        ("update", StateChange::Update(in_use)),
+        ("removal", StateChange::Removal),
     ];
     let key = ShareKey::new("workers", PARTITION);
     let mut written = Vec::new();
@@ -116,7 +116,7 @@ fn share_request_7() {
         },
         Operation::Delete { state_epoch: Some(5) },
     ];
-    let request = Request {
+    let request = StateRequest {
         group: "workers".into(),
         operations: operations.map(|operation| (PARTITION.into(), operation)).into(),
     };
@@ -125,7 +125,7 @@ fn share_request_7() {
     let start_offset = Some(start_offset);
     let answers = [
         Answer::Done,
-        Answer::Stored(Stored {
+        Answer::Stored(StoredState {
             state_epoch,
             start_offset,
             batches: batches(),
@@ -171,7 +171,7 @@ fn large_share_state_24() {
     let requests = [("read from", request(read)), ("write", request(write))];
     check("large-share-request-24", &requests, encode, decode);
 
-    let part = Stored {
+    let part = StoredState {
         state_epoch: 5,
         start_offset: Some(100),
         batches: batches(),

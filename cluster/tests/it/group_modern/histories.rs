@@ -20,7 +20,7 @@ enum Next {
     Heartbeat,
 }
 
-struct Member {
+struct RunningMember {
     client: Client,
     /// `None` under the consumer protocol.
     classic: Option<Next>,
@@ -33,7 +33,7 @@ struct Member {
     delayed: Option<Assignment>,
 }
 
-impl Member {
+impl RunningMember {
     fn partitions(&self) -> Vec<i32> {
         self.client.owned().into_values().flatten().collect()
     }
@@ -61,7 +61,7 @@ impl Member {
 struct History {
     story: Story,
     random: TestRng,
-    members: Vec<Member>,
+    members: Vec<RunningMember>,
     jobs: Vec<Job>,
     partitions: u32,
     has_faults: bool,
@@ -77,7 +77,7 @@ impl History {
         self.has_faults && self.one_in(n)
     }
 
-    fn new_member(&mut self, place: usize) -> Member {
+    fn new_member(&mut self, place: usize) -> RunningMember {
         self.started += 1;
         let (id, is_classic) = (format!("m{}", self.started), self.one_in(2));
         let client = match (is_classic, place % 3) {
@@ -86,7 +86,7 @@ impl History {
             (false, 1) => Client::new(&id).with(|full| (full.topics, full.pattern) = (None, Some("t.*".into()))),
             (false, _) => Client::new(&id),
         };
-        Member {
+        RunningMember {
             client,
             classic: is_classic.then_some(Next::Join),
             is_running: true,
@@ -242,7 +242,7 @@ impl History {
     /// How many partitions have an owner.
     fn owned(&self) -> usize {
         let mut has_owner = vec![false; self.partitions as usize];
-        for partition in self.members.iter().flat_map(Member::partitions) {
+        for partition in self.members.iter().flat_map(RunningMember::partitions) {
             let had_owner = std::mem::replace(&mut has_owner[partition as usize], true);
             assert!(
                 !had_owner,

@@ -7,7 +7,7 @@ use std::{ops::Range, rc::Rc};
 use millrace_cluster::share::{
     dead_letters::Cause,
     partition::{
-        AcknowledgeError, Acknowledgement, Demand, Holder, Limits, RUNS_MAX, SharePartition, Supply,
+        AcknowledgeError, Acknowledgement, Demand, Holder, RUNS_MAX, ShareLimits, SharePartition, Supply,
         Verdict::{self, Accept, Gap, Reject, Release, Renew},
         Waits,
     },
@@ -15,7 +15,7 @@ use millrace_cluster::share::{
 };
 use millrace_engine::Offset;
 
-const LIMITS: Limits = Limits {
+const LIMITS: ShareLimits = ShareLimits {
     lock_ms: 100,
     deliveries_max: 5,
     locks_max: 1_000,
@@ -48,7 +48,7 @@ struct Queue {
 
 impl Queue {
     /// A log of batches with these bounds.
-    fn new(limits: Limits, bounds: &[i64]) -> Self {
+    fn new(limits: ShareLimits, bounds: &[i64]) -> Self {
         Self {
             state: SharePartition::load(Offset(0), &[], limits, Rc::default()),
             log: bounds.windows(2).map(|pair| pair[0]..pair[1]).collect(),
@@ -142,7 +142,7 @@ fn each_verdict_has_its_effect_and_one_write_has_them_all() -> Outcome {
 fn refused_acknowledgements_change_nothing() -> Outcome {
     use AcknowledgeError::{NotDelivered, NotHeld, RenewDisabled, Unordered};
     let mut queue = Queue::new(
-        Limits {
+        ShareLimits {
             may_renew: false,
             ..LIMITS
         },
@@ -169,7 +169,7 @@ fn refused_acknowledgements_change_nothing() -> Outcome {
 
 #[test]
 fn deliveries_shrink_near_the_limit_so_that_only_the_bad_record_is_given_up() -> Outcome {
-    let limits = Limits {
+    let limits = ShareLimits {
         deliveries_max: 10,
         ..LIMITS
     };
@@ -198,7 +198,7 @@ fn deliveries_shrink_near_the_limit_so_that_only_the_bad_record_is_given_up() ->
 #[test]
 fn a_slow_record_takes_one_lock_and_does_not_hold_up_the_others() -> Outcome {
     let mut queue = Queue::new(
-        Limits {
+        ShareLimits {
             locks_max: 10,
             ..LIMITS
         },
@@ -238,7 +238,7 @@ fn finished_records_behind_a_slow_one_do_not_use_up_the_runs() -> Outcome {
 #[test]
 fn waiting_records_take_no_locks_and_their_retries_take_turns_with_new_ones() -> Outcome {
     let mut queue = Queue::new(
-        Limits {
+        ShareLimits {
             locks_max: 10,
             runs_max: 45,
             ..LIMITS

@@ -8,7 +8,7 @@ use std::{
 };
 
 use millrace_cluster::share::{
-    partition::{Acknowledgement, Demand, Holder, Limits, SharePartition, Supply, Verdict, Version, Waits, Write},
+    partition::{Acknowledgement, Demand, Holder, ShareLimits, SharePartition, Supply, Verdict, Version, Waits, Write},
     state::{DeliveryState, StateBatch},
 };
 use millrace_engine::Offset;
@@ -73,7 +73,7 @@ impl Store {
 
 struct World {
     rng: TestRng,
-    limits: Limits,
+    limits: ShareLimits,
     waits: Waits,
     now_ms: i64,
     state: SharePartition,
@@ -91,7 +91,7 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let limits = Limits {
+        let limits = ShareLimits {
             deliveries_max: 2 + (seed % 5) as i16,
             locks_max: 5 + (seed % 7) as usize * 5,
             runs_max: 12 + (seed % 11) as usize * 8,

@@ -41,7 +41,7 @@ impl Broker {
         let (timeout_ms, expected) = (CONFIG.timeout_max_ms, None);
         self.send_as(
             id,
-            &Request::Init {
+            &TransactionRequest::Init {
                 timeout_ms,
                 expected,
                 user,

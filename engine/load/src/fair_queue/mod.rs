@@ -61,7 +61,7 @@ pub struct ServedItem<F, T> {
 }
 
 #[derive(Debug)]
-struct Waiting<T> {
+struct QueuedItem<T> {
     number: u64,
     cost: u64,
     item: T,
@@ -81,7 +81,7 @@ struct FlowState<T> {
     start: u128,
     /// The number of the item that was served last.
     served: u64,
-    items: VecDeque<Waiting<T>>,
+    items: VecDeque<QueuedItem<T>>,
 }
 
 impl<T> FlowState<T> {
@@ -93,7 +93,7 @@ impl<T> FlowState<T> {
         })
     }
 
-    fn take_first(&mut self) -> Waiting<T> {
+    fn take_first(&mut self) -> QueuedItem<T> {
         let first = self.items.pop_front().expect("the flow waits");
         assert!(self.served < first.number, "item {} was passed", first.number);
         self.served = first.number;
@@ -121,7 +121,7 @@ pub struct FairQueue<F, T> {
     /// The size of `flows` at which idle ones are forgotten.
     flows_max: usize,
     order: BTreeMap<DueTime, F>,
-    spare_lists: Vec<VecDeque<Waiting<T>>>,
+    spare_lists: Vec<VecDeque<QueuedItem<T>>>,
     numbers: u64,
     /// Totals of the waiting items and flows.
     len: usize,
@@ -169,7 +169,7 @@ impl<F: Copy + Ord, T> FairQueue<F, T> {
         let number = self.numbers;
         self.len += 1;
         self.cost += cost;
-        let waiting = Waiting { number, cost, item };
+        let waiting = QueuedItem { number, cost, item };
         if let Some(state) = self.flows.get_mut(&flow).filter(|state| !state.items.is_empty()) {
             state.items.push_back(waiting);
         } else {

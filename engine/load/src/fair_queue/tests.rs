@@ -4,15 +4,15 @@ use super::*;
 
 /// A flow that always has `depth` items waiting.
 #[derive(Clone, Copy, Debug)]
-struct Source {
+struct BusyFlow {
     shares: u64,
     estimate: u64,
     cost: u64,
     depth: usize,
 }
 
-const fn source(shares: u64, cost: u64, depth: usize) -> Source {
-    Source {
+const fn source(shares: u64, cost: u64, depth: usize) -> BusyFlow {
+    BusyFlow {
         shares,
         estimate: cost,
         cost,
@@ -24,13 +24,13 @@ const fn source(shares: u64, cost: u64, depth: usize) -> Source {
 type SourceFlow = (usize, u64);
 
 struct Resource {
-    sources: Vec<Source>,
+    sources: Vec<BusyFlow>,
     queue: FairQueue<SourceFlow, ()>,
     work: Vec<u64>,
 }
 
 impl Resource {
-    fn new(sources: &[Source]) -> Self {
+    fn new(sources: &[BusyFlow]) -> Self {
         let mut queue = FairQueue::with_shares(|(_, shares)| shares);
         for (index, source) in sources.iter().enumerate() {
             for _ in 0..source.depth {
@@ -64,7 +64,7 @@ impl Resource {
 
 #[test]
 fn flows_get_their_shares_whatever_their_items() {
-    let misjudged = |estimate| Source {
+    let misjudged = |estimate| BusyFlow {
         estimate,
         ..source(1, 100, 3)
     };
@@ -84,7 +84,7 @@ fn flows_get_their_shares_whatever_their_items() {
 
 #[test]
 fn a_small_item_passes_large_ones_at_any_moment() {
-    let overestimated = Source {
+    let overestimated = BusyFlow {
         estimate: 100_000,
         ..source(1, 1_000, 2)
     };

@@ -34,7 +34,7 @@ const SIGNAL: u64 = u64::MAX;
 /// Token of the timer.
 const TIMER: u64 = u64::MAX - 1;
 
-struct Waiting {
+struct AwaitedEvents {
     events: EventFlags,
     /// Of the descriptor's latest registration.
     token: u64,
@@ -46,7 +46,7 @@ pub(crate) struct Epoll {
     timer: OwnedFd,
     /// When the timer fires; `None` once it has fired.
     timer_due: Cell<Option<Instant>>,
-    waits: RefCell<BTreeMap<(RawFd, Id), Waiting>>,
+    waits: RefCell<BTreeMap<(RawFd, Id), AwaitedEvents>>,
     registrations: Cell<u32>,
     threads: FileThreads,
     pub(super) operations: Operations,
@@ -88,7 +88,7 @@ impl Epoll {
         let events = EventFlags::from_bits_retain(wait.events) | EventFlags::ERR | EventFlags::HUP;
         self.waits
             .borrow_mut()
-            .insert((wait.fd, id), Waiting { events, token: 0 });
+            .insert((wait.fd, id), AwaitedEvents { events, token: 0 });
         self.register(wait.fd);
         id
     }
@@ -122,7 +122,7 @@ impl Epoll {
         }
     }
 
-    fn end_waits(&self, fd: RawFd, result: Result<usize, Errno>, is_over: impl Fn(&Waiting) -> bool) {
+    fn end_waits(&self, fd: RawFd, result: Result<usize, Errno>, is_over: impl Fn(&AwaitedEvents) -> bool) {
         loop {
             let next = self
                 .waits
@@ -173,7 +173,7 @@ impl Epoll {
                 TIMER => self.timer_due.set(None),
                 token => {
                     let fd = RawFd::try_from(token >> 32).expect("`register` has made the token");
-                    let is_ready = |waiting: &Waiting| waiting.token == token && waiting.events.intersects(flags);
+                    let is_ready = |waiting: &AwaitedEvents| waiting.token == token && waiting.events.intersects(flags);
                     self.end_waits(fd, Ok(flags.bits() as usize), is_ready);
                     self.register(fd);
                 }

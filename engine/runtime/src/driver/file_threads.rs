@@ -39,13 +39,13 @@ struct Job {
 }
 
 /// The calls that wait for a thread. Waiting for a flume channel would allocate for each call.
-struct Queue {
+struct CallQueue {
     /// `None` once the executor has ended.
     jobs: Mutex<Option<VecDeque<Job>>>,
     changed: Condvar,
 }
 
-impl Queue {
+impl CallQueue {
     fn lock(&self) -> MutexGuard<'_, Option<VecDeque<Job>>> {
         self.jobs.lock().expect("no holder panics")
     }
@@ -79,7 +79,7 @@ pub(super) struct Finished {
 }
 
 /// What all threads of an executor share.
-struct Shared {
+struct ThreadsShared {
     cores: CpuSet,
     finished: flume::Sender<Finished>,
     /// The length of `finished`, which the executor reads often and without a lock.
@@ -89,17 +89,17 @@ struct Shared {
 
 struct Pool {
     name: String,
-    queue: Arc<Queue>,
+    queue: Arc<CallQueue>,
     threads: Cell<usize>,
     threads_max: usize,
     in_flight: Cell<usize>,
 }
 
 impl Pool {
-    fn start(name: String, threads_max: usize, shared: &Arc<Shared>) -> io::Result<Self> {
+    fn start(name: String, threads_max: usize, shared: &Arc<ThreadsShared>) -> io::Result<Self> {
         let pool = Self {
             name,
-            queue: Arc::new(Queue {
+            queue: Arc::new(CallQueue {
                 jobs: Mutex::new(Some(VecDeque::new())),
                 changed: Condvar::new(),
             }),
@@ -111,7 +111,7 @@ impl Pool {
         Ok(pool)
     }
 
-    fn add_thread(&self, shared: &Arc<Shared>) -> io::Result<()> {
+    fn add_thread(&self, shared: &Arc<ThreadsShared>) -> io::Result<()> {
         let queue = Arc::clone(&self.queue);
         let shared = Arc::clone(shared);
         thread::Builder::new().name(self.name.clone()).spawn(move || {
@@ -140,14 +140,14 @@ pub(super) struct FileThreads {
     urgent: Pool,
     other: Pool,
     finished: flume::Receiver<Finished>,
-    shared: Arc<Shared>,
+    shared: Arc<ThreadsShared>,
 }
 
 impl FileThreads {
     /// The threads run on these cores; on the present ones of the calling thread if the list is empty.
     pub(super) fn start(name: &str, remote: &Arc<Remote>, cores: &[usize]) -> io::Result<Self> {
         let (sender, finished) = flume::unbounded();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(ThreadsShared {
             cores: if cores.is_empty() {
                 sched_getaffinity(None)?
             } else {

@@ -81,7 +81,7 @@ impl Id {
     }
 }
 
-enum State {
+enum OperationState {
     InFlight(Option<Waker>),
     Completed(io::Result<usize>),
     /// Nobody waits any more.
@@ -89,7 +89,7 @@ enum State {
 }
 
 struct Operation {
-    state: State,
+    state: OperationState,
     /// `None` for a socket, and while another thread makes the call.
     call: Option<FileCall>,
 }
@@ -112,7 +112,7 @@ impl Operations {
         let number = self.next_number.get();
         // The ring uses the highest number for entries of its own.
         self.next_number.set((number + 1) % u32::MAX);
-        let state = State::InFlight(None);
+        let state = OperationState::InFlight(None);
         let key = self.all.borrow_mut().insert(Operation { state, call });
         Id(u64::from(number) << 32 | key as u64)
     }
@@ -122,7 +122,7 @@ impl Operations {
     }
 
     pub(super) fn is_in_flight(&self, id: Id) -> bool {
-        matches!(self.all.borrow()[id.key()].state, State::InFlight(_))
+        matches!(self.all.borrow()[id.key()].state, OperationState::InFlight(_))
     }
 
     pub(super) fn update_call(&self, id: Id, update: impl FnOnce(&mut Option<FileCall>)) {
@@ -131,15 +131,15 @@ impl Operations {
 
     pub(super) fn complete(&self, id: Id, result: io::Result<usize>) {
         let mut all = self.all.borrow_mut();
-        match std::mem::replace(&mut all[id.key()].state, State::Completed(result)) {
-            State::InFlight(waker) => {
+        match std::mem::replace(&mut all[id.key()].state, OperationState::Completed(result)) {
+            OperationState::InFlight(waker) => {
                 drop(all);
                 if let Some(waker) = waker {
                     waker.wake();
                 }
             }
-            State::Abandoned => drop(all.remove(id.key())),
-            State::Completed(_) => unreachable!("an operation completes once"),
+            OperationState::Abandoned => drop(all.remove(id.key())),
+            OperationState::Completed(_) => unreachable!("an operation completes once"),
         }
     }
 
@@ -147,14 +147,14 @@ impl Operations {
     pub(super) fn poll(&self, id: Id, cx: &Context<'_>) -> Poll<Completed> {
         let mut all = self.all.borrow_mut();
         match &mut all[id.key()].state {
-            State::InFlight(Some(waker)) => waker.clone_from(cx.waker()),
-            State::InFlight(none) => *none = Some(cx.waker().clone()),
-            State::Completed(result) => {
+            OperationState::InFlight(Some(waker)) => waker.clone_from(cx.waker()),
+            OperationState::InFlight(none) => *none = Some(cx.waker().clone()),
+            OperationState::Completed(result) => {
                 let result = std::mem::replace(result, Ok(0));
                 let call = all.remove(id.key()).call;
                 return Poll::Ready(Completed { result, call });
             }
-            State::Abandoned => unreachable!("nobody polls an abandoned operation"),
+            OperationState::Abandoned => unreachable!("nobody polls an abandoned operation"),
         }
         Poll::Pending
     }
@@ -162,13 +162,13 @@ impl Operations {
     /// Notes that nobody waits for an operation any more.
     pub(super) fn abandon(&self, id: Id) {
         let mut all = self.all.borrow_mut();
-        match std::mem::replace(&mut all[id.key()].state, State::Abandoned) {
-            State::InFlight(waker) => {
+        match std::mem::replace(&mut all[id.key()].state, OperationState::Abandoned) {
+            OperationState::InFlight(waker) => {
                 drop(all);
                 drop(waker);
             }
-            State::Completed(_) => drop(all.remove(id.key())),
-            State::Abandoned => unreachable!("an operation is abandoned once"),
+            OperationState::Completed(_) => drop(all.remove(id.key())),
+            OperationState::Abandoned => unreachable!("an operation is abandoned once"),
         }
     }
 
@@ -176,7 +176,7 @@ impl Operations {
     pub(super) fn drop_wakers(&self) {
         let wakers: Vec<_> = (self.all.borrow_mut().iter_mut())
             .filter_map(|(_, operation)| match &mut operation.state {
-                State::InFlight(waker) => waker.take(),
+                OperationState::InFlight(waker) => waker.take(),
                 _ => None,
             })
             .collect();

@@ -63,7 +63,7 @@ pub enum Fault {
     NoDescriptors(bool),
 }
 
-struct State {
+struct DiskState {
     inodes: HashMap<u64, Inode>,
     next_inode: u64,
     /// Writes in flight, by number. A power cut keeps each of their blocks or not.
@@ -115,7 +115,7 @@ struct State {
     polls_max: Option<usize>,
 }
 
-impl State {
+impl DiskState {
     fn used(&self) -> u64 {
         self.inodes.values().map(|i| i.current.len() as u64).sum()
     }
@@ -148,7 +148,7 @@ impl State {
 /// The simulated machine. Clones share it, the number of failed flushes of the file system that they have reported,
 /// and the chunks of their batches.
 #[derive(Clone)]
-pub struct SimHost(Rc<RefCell<State>>, Rc<Cell<u64>>, Rc<Chunks>);
+pub struct SimHost(Rc<RefCell<DiskState>>, Rc<Cell<u64>>, Rc<Chunks>);
 
 impl Default for SimHost {
     fn default() -> Self {
@@ -160,7 +160,7 @@ impl SimHost {
     /// An empty disk.
     #[must_use]
     pub fn new() -> Self {
-        let state = State {
+        let state = DiskState {
             inodes: HashMap::new(),
             next_inode: 0,
             submitted: BTreeMap::new(),

@@ -8,7 +8,7 @@ use crate::{
     journal::Position,
     log::{
         LogConfig, LogState, Truncation,
-        cleaning::{Progress, Swap},
+        cleaning::{CleaningProgress, Swap},
     },
     recovery::checkpoint::Captured,
     types::Offset,
@@ -116,7 +116,7 @@ impl Unpersisted {
     }
 
     /// Has the next checkpoint name a cleaned segment, and how far the log is cleaned.
-    pub(crate) fn cleaned(&mut self, swap: Option<&Swap>, progress: Progress) {
+    pub(crate) fn cleaned(&mut self, swap: Option<&Swap>, progress: CleaningProgress) {
         Arc::make_mut(&mut self.in_segments).cleaned(swap, progress);
     }
 

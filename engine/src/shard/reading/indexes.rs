@@ -16,7 +16,7 @@ use crate::{
     },
     host::Host,
     segment::{
-        Part,
+        SegmentFileKind,
         cursor::{Expected, SegmentCursor},
         index::{INTERVAL, IndexEntry, SegmentIndex},
         index_path,
@@ -92,7 +92,7 @@ impl<H: Host> Shard<H> {
     ) -> Result<SegmentIndex, ReadError> {
         let (mut index, mut start) = (SegmentIndex::new(BLOCK), (BLOCK, segment.meta.base));
         let name = partition.name_of(segment.meta.base);
-        let path = name.path(self.0.files.logs(), &partition.key, Part::Index);
+        let path = name.path(self.0.files.logs(), &partition.key, SegmentFileKind::Index);
         let memory = self.0.read_memory.for_load().await;
         let share = Share::Segments(&self.0.disk, self.0.disk.flow_of(partition.key.topic));
         let stored = SegmentIndex::load_within(&self.0.host, share, &path).await;

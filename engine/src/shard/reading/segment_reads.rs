@@ -13,7 +13,7 @@ use crate::{
     format::{batch::BatchHeader, layout::BLOCK},
     host::{Host, HostFile},
     segment::{
-        Missing, Part, SegmentName,
+        Missing, SegmentFileKind, SegmentName,
         cache::{CHUNK, ChunkKey},
         cursor::{Expected, Fault, FaultKind, SegmentCursor},
     },
@@ -282,7 +282,7 @@ impl<H: Host> Shard<H> {
                 .await
                 .map_err(|source| StorageError::Io {
                     operation: "read",
-                    path: name.path(inner.files.logs(), &key, Part::Segment),
+                    path: name.path(inner.files.logs(), &key, SegmentFileKind::Segment),
                     source,
                 })?;
             filled += read;
@@ -311,7 +311,7 @@ impl<H: Host> Shard<H> {
         let file = files.get_named(key.key, name, Missing::Refuse).await?;
         let first = from / BLOCK as usize * BLOCK as usize;
         let len = align_up(until as u64, BLOCK) as usize - first;
-        let path = name.path(files.logs(), &key.key, Part::Segment);
+        let path = name.path(files.logs(), &key.key, SegmentFileKind::Segment);
         let turn = self.0.read_turn(self.0.disk.flow_of(key.key.topic), len).await;
         let bytes = turn
             .run(len as u64, file.read_at(key.index * CHUNK + first as u64, len))
@@ -343,7 +343,7 @@ impl<H: Host> Shard<H> {
         };
         let name = partition.name_of(meta.base);
         let error = StorageError::Corrupt {
-            path: name.path(self.0.files.logs(), &partition.key, Part::Segment),
+            path: name.path(self.0.files.logs(), &partition.key, SegmentFileKind::Segment),
             position,
             reason: fault.kind.to_string(),
         };

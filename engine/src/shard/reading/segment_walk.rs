@@ -17,7 +17,7 @@ use crate::{
     late_writes,
     scrub::patch::Hole,
     segment::{
-        Part, SegmentName,
+        SegmentFileKind, SegmentName,
         cursor::{Fault, FaultKind, SegmentCursor},
     },
     shard::{Shard, partition::Partition},
@@ -79,12 +79,12 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
             damage: None,
             has_failed_io: false,
         };
-        let file = late_writes::open(&shard.0.host, &walk.path(Part::Segment), OpenMode::Existing).await;
+        let file = late_writes::open(&shard.0.host, &walk.path(SegmentFileKind::Segment), OpenMode::Existing).await;
         walk.file = walk.checked("open", file)?;
         Ok(walk)
     }
 
-    pub(in crate::shard) fn path(&self, part: Part) -> std::path::PathBuf {
+    pub(in crate::shard) fn path(&self, part: SegmentFileKind) -> std::path::PathBuf {
         self.name.path(self.shard.0.files.logs(), &self.partition.key, part)
     }
 
@@ -101,7 +101,7 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
     fn checked<T>(&mut self, operation: &'static str, result: std::io::Result<T>) -> Result<Option<T>, StorageError> {
         self.check()?;
         self.has_failed_io |= result.as_ref().is_err_and(|error| error.kind() != ErrorKind::NotFound);
-        match result.map_err(|source| StorageError::io(operation, &self.path(Part::Segment))(source)) {
+        match result.map_err(|source| StorageError::io(operation, &self.path(SegmentFileKind::Segment))(source)) {
             Ok(value) => Ok(Some(value)),
             Err(error) if error.is_shortage() => Err(error),
             Err(error) => {
@@ -114,7 +114,7 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
     fn note_damage(&mut self, position: u64, reason: &str) {
         if self.damage.is_none() {
             self.damage = Some(StorageError::Corrupt {
-                path: self.path(Part::Segment),
+                path: self.path(SegmentFileKind::Segment),
                 position,
                 reason: reason.into(),
             });
@@ -167,7 +167,7 @@ impl<'a, H: Host, P: AsyncFn(u64) -> bool> Walk<'a, H, P> {
             base: self.name.base.0,
         };
         let bytes = self.bytes(0, BLOCK as usize).await?;
-        if FileHeader::decode(&bytes, FileKind::Segment, &self.path(Part::Segment)).ok() != Some(expected) {
+        if FileHeader::decode(&bytes, FileKind::Segment, &self.path(SegmentFileKind::Segment)).ok() != Some(expected) {
             self.note_damage(0, "the file header is damaged");
         }
         Ok(())

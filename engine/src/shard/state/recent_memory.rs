@@ -38,7 +38,7 @@ const GAP_BYTES_MAX: usize = 2 * 2 * (256 << 10);
 const REQUEST_FACTOR: usize = 4;
 
 /// A batch's place in the order of the appends.
-struct Entry {
+struct AppendedBatch {
     partition: Rc<Partition>,
     base_offset: Offset,
     bytes: usize,
@@ -46,7 +46,7 @@ struct Entry {
     gap_bytes: usize,
 }
 
-impl Entry {
+impl AppendedBatch {
     fn held_bytes(&self) -> usize {
         self.bytes + self.gap_bytes
     }
@@ -74,9 +74,9 @@ impl Entry {
 pub(in crate::shard) struct RecentMemory {
     /// In the order of the appends. Some batches are gone already: truncated, cleaned, or with their
     /// partition.
-    order: RefCell<PagedDeque<Entry>>,
+    order: RefCell<PagedDeque<AppendedBatch>>,
     /// Batches of offline partitions whose turn has come, but which are in no segment.
-    stranded: RefCell<PagedDeque<Entry>>,
+    stranded: RefCell<PagedDeque<AppendedBatch>>,
     /// What all entries hold.
     bytes: Cell<usize>,
     /// The part of that which the stranded ones hold.
@@ -113,7 +113,7 @@ impl RecentMemory {
     }
 
     pub(in crate::shard) fn add(&self, partition: &Rc<Partition>, batch: Batch) {
-        let entry = Entry {
+        let entry = AppendedBatch {
             partition: Rc::clone(partition),
             base_offset: batch.header.base_offset,
             bytes: RecentBatches::size_of(&batch),
@@ -151,8 +151,8 @@ impl RecentMemory {
 
     /// Removes the entries of dropped batches, and counts only what the others may hold of them.
     /// Returns what the others hold.
-    fn sweep(&self, entries: &mut PagedDeque<Entry>) -> usize {
-        let mut kept = PagedDeque::<Entry>::default();
+    fn sweep(&self, entries: &mut PagedDeque<AppendedBatch>) -> usize {
+        let mut kept = PagedDeque::<AppendedBatch>::default();
         let mut kept_bytes = 0;
         while let Some(entry) = entries.pop_front() {
             if entry.is_in_memory() {

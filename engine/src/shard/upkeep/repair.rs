@@ -19,7 +19,7 @@ use crate::{
         patch::{self, Hole, Patch},
         starts::Starts,
     },
-    segment::{Part, SegmentName, index::SegmentIndex},
+    segment::{SegmentFileKind, SegmentName, index::SegmentIndex},
     shard::{
         Shard,
         partition::Partition,
@@ -51,8 +51,12 @@ impl<H: Host> Shard<H> {
         job.front.set(Some(base));
         job.check()?;
         let name = partition.name_of(base);
-        let index =
-            SegmentIndex::load_within(&self.0.host, self.0.disk.for_upkeep(), &job.path(name, Part::Index)).await;
+        let index = SegmentIndex::load_within(
+            &self.0.host,
+            self.0.disk.for_upkeep(),
+            &job.path(name, SegmentFileKind::Index),
+        )
+        .await;
         job.check()?;
         let lists_all = index.is_some() && name.generation > 0;
         let aborted = index.map_or_else(Vec::new, |index| index.aborted_from(base).to_vec());

@@ -28,7 +28,7 @@ use crate::{
     error::StorageError,
     format::batch::Batch,
     host::Host,
-    journal::Entry,
+    journal::JournalEntry,
     log::Truncation,
     segment::{partition_dir, topic_dir},
     shard::{
@@ -151,7 +151,7 @@ impl<H: Host> Shard<H> {
     async fn purge_some(&self, some: &[PartitionKey]) -> Result<(), StorageError> {
         let durable: Rc<Cell<usize>> = Rc::default();
         for key in some {
-            self.push_to_journal(Entry {
+            self.push_to_journal(JournalEntry {
                 batch: Batch {
                     header: Truncation::Restart { at: Offset(0) }.header(*key, self.number_truncation()),
                     payload: Bytes::new(),

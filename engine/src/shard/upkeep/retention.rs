@@ -10,7 +10,7 @@ use crate::{
         SegmentMeta,
         retention::{self, SEGMENTS_AT_ONCE},
     },
-    segment::{Part, SegmentName},
+    segment::{SegmentFileKind, SegmentName},
     shard::{Shard, partition::Partition, state::Completion},
     types::{Offset, PartitionKey},
 };
@@ -141,7 +141,7 @@ impl<H: Host> Shard<H> {
     pub(in crate::shard) fn remove_segment_files(&self, key: PartitionKey, name: SegmentName) {
         let inner = &self.0;
         inner.files.forget(key, Some(name.base));
-        for part in [Part::Segment, Part::Index] {
+        for part in [SegmentFileKind::Segment, SegmentFileKind::Index] {
             inner.reaper.remove_file(&name.path(inner.files.logs(), &key, part));
         }
     }

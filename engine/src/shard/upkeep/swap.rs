@@ -23,8 +23,8 @@ use crate::{
     error::StorageError,
     host::{Host, HostFile, OpenMode},
     late_writes,
-    log::cleaning::{Progress, Swap},
-    segment::{self, Part, SegmentName},
+    log::cleaning::{CleaningProgress, Swap},
+    segment::{self, SegmentFileKind, SegmentName},
     shard::{state::PAUSE, upkeep::rewrite::RewriteJob},
     types::Offset,
 };
@@ -62,7 +62,7 @@ impl<H: Host> NewSegment<'_, H> {
 }
 
 impl<H: Host> RewriteJob<'_, H> {
-    pub(super) fn path(&self, name: SegmentName, part: Part) -> PathBuf {
+    pub(super) fn path(&self, name: SegmentName, part: SegmentFileKind) -> PathBuf {
         name.path(self.shard.0.files.logs(), &self.partition.key, part)
     }
 
@@ -88,7 +88,11 @@ impl<H: Host> RewriteJob<'_, H> {
         until: Offset,
         copy: impl AsyncFnOnce(&mut NewSegment<'_, H>) -> Result<(Output, Offset), E>,
     ) -> Result<Swap, E> {
-        let (host, key, path) = (self.host(), self.partition.key, self.path(name, Part::Unfinished));
+        let (host, key, path) = (
+            self.host(),
+            self.partition.key,
+            self.path(name, SegmentFileKind::Unfinished),
+        );
         let file = late_writes::open(host, &path, OpenMode::Create).await;
         let mut new = NewSegment {
             job: self,
@@ -100,14 +104,16 @@ impl<H: Host> RewriteJob<'_, H> {
         let disk = &self.shard.0.disk;
         let flushed = disk.for_upkeep().flush(host, new.file.flush()).await;
         self.checked(flushed.map_err(StorageError::io("flush", &new.path)))?;
-        let index = self.path(name, Part::Index);
+        let index = self.path(name, SegmentFileKind::Index);
         self.checked(
             output
                 .index
                 .store(host, disk.for_upkeep(), &index, key, name.base)
                 .await,
         )?;
-        let renamed = host.replace(&new.path, &self.path(name, Part::Segment)).await;
+        let renamed = host
+            .replace(&new.path, &self.path(name, SegmentFileKind::Segment))
+            .await;
         self.checked(renamed.map_err(StorageError::io("rename", &new.path)))?;
         let dir = segment::partition_dir(self.shard.0.files.logs(), &key);
         let synced = disk.for_upkeep().sync_dir(host, &dir).await;
@@ -123,13 +129,17 @@ impl<H: Host> RewriteJob<'_, H> {
 
     /// Removes the files of a new segment that no checkpoint names.
     fn discard(&self, name: SegmentName) {
-        for part in [Part::Unfinished, Part::Segment, Part::Index] {
+        for part in [
+            SegmentFileKind::Unfinished,
+            SegmentFileKind::Segment,
+            SegmentFileKind::Index,
+        ] {
             self.shard.0.reaper.remove_file(&self.path(name, part));
         }
     }
 
     /// Durably installs the new segment, if there is one, and the progress of compaction.
-    pub(super) async fn commit(&self, swap: Option<Swap>, progress: Progress) -> Result<(), CleanError> {
+    pub(super) async fn commit(&self, swap: Option<Swap>, progress: CleaningProgress) -> Result<(), CleanError> {
         if let Some(swap) = &swap {
             self.evict_below(swap.until).await;
         }
@@ -145,7 +155,7 @@ impl<H: Host> RewriteJob<'_, H> {
         }
     }
 
-    async fn commit_alone(&self, swap: Option<Swap>, progress: Progress) -> Result<(), CleanError> {
+    async fn commit_alone(&self, swap: Option<Swap>, progress: CleaningProgress) -> Result<(), CleanError> {
         let (inner, partition) = (&self.shard.0, self.partition);
         if let Err(error) = self.check() {
             if let Some(Swap {

@@ -12,7 +12,7 @@ use crate::{
     },
     host::Host,
     scrub::{RANGES_MAX, ScrubError, SoundBatches, Verified},
-    segment::{Part, index::SegmentIndex},
+    segment::{SegmentFileKind, index::SegmentIndex},
     shard::{
         Shard,
         partition::Partition,
@@ -122,7 +122,7 @@ impl<H: Host> Shard<H> {
         walk: &Walk<'_, H, impl AsyncFn(u64) -> bool>,
         index: &SegmentIndex,
     ) -> Result<Option<PathBuf>, StorageError> {
-        let (inner, path) = (&self.0, walk.path(Part::Index));
+        let (inner, path) = (&self.0, walk.path(SegmentFileKind::Index));
         let share = inner.disk.for_upkeep();
         let is_damaged = async || {
             let loaded = archive::load(&inner.host, share, &path, FileKind::Index).await;
@@ -182,8 +182,12 @@ impl<H: Host> Shard<H> {
     async fn batches_behind_damage(&self, partition: &Partition, offset: Offset, max_bytes: u64) -> Option<Vec<Batch>> {
         let segment = partition.written_segment(offset)?;
         let mut walk = Walk::begin(self, partition, segment, async |_| true).await.ok()?;
-        if let Some(index) =
-            SegmentIndex::load_within(&self.0.host, self.0.disk.for_upkeep(), &walk.path(Part::Index)).await
+        if let Some(index) = SegmentIndex::load_within(
+            &self.0.host,
+            self.0.disk.for_upkeep(),
+            &walk.path(SegmentFileKind::Index),
+        )
+        .await
         {
             walk.skip_to(index.position_of(offset));
         }

@@ -15,7 +15,7 @@ use crate::{
         layout::Features,
     },
     host::{COPIED_PAYLOAD_BYTES_MAX, Host},
-    journal::{Entry, Priority},
+    journal::{JournalEntry, Priority},
     kafka_batch::BatchInfo,
     log::{LogConfig, SequenceCheck, User},
     shard::{Shard, partition::Partition, state::Completion, writing::route::Route},
@@ -47,7 +47,7 @@ pub struct Sender<'a> {
 
 /// Where appended batches come from.
 #[derive(Clone, Copy)]
-pub(super) enum Source<'a> {
+pub(super) enum AppendSource<'a> {
     /// A client, with the name of its user if that is known, or the broker itself.
     Producer(Option<&'a str>),
     /// The leader of the partition.
@@ -141,7 +141,7 @@ impl<H: Host> Shard<H> {
     ) -> Result<Appended, AppendError> {
         self.check_transactions(&partition.state.borrow(), &batches)?;
         let bytes = batches.iter().map(|b| b.payload.len()).sum();
-        let appended = self.append_to_log(partition, batches, permit, Source::Producer(user));
+        let appended = self.append_to_log(partition, batches, permit, AppendSource::Producer(user));
         let records = appended.end_offset.0 - appended.base_offset.0;
         partition.note_produced(bytes, records.unsigned_abs());
         let counters = self.counters();
@@ -175,7 +175,7 @@ impl<H: Host> Shard<H> {
         partition: &Rc<Partition>,
         batches: Vec<Batch>,
         mut permit: Permit,
-        source: Source<'_>,
+        source: AppendSource<'_>,
     ) -> Appended {
         let inner = &self.0;
         let now = self.timestamp_ms();
@@ -188,7 +188,7 @@ impl<H: Host> Shard<H> {
         let permit = Rc::new(permit);
         let base_offset = partition.state.borrow().log_end();
         let (mut payload_bytes, mut stored_bytes) = (0, 0);
-        let notes_time = inner.notes_append_times.get() && matches!(source, Source::Producer(_));
+        let notes_time = inner.notes_append_times.get() && matches!(source, AppendSource::Producer(_));
         for mut batch in batches {
             if notes_time && batch.header.format == PayloadFormat::KafkaV2 {
                 batch.header.appended_ms = now;
@@ -200,8 +200,8 @@ impl<H: Host> Shard<H> {
                 batch.payload = inner.host.copy_payload(&batch.payload);
             }
             let (user, rolls_by) = match source {
-                Source::Producer(user) => (user, config),
-                Source::Leader => (None, inner.small_segments.for_follower(partition, config)),
+                AppendSource::Producer(user) => (user, config),
+                AppendSource::Leader => (None, inner.small_segments.for_follower(partition, config)),
             };
             if batch.header.is_transactional() {
                 inner.journal.require(Features::TRANSACTIONS);
@@ -218,8 +218,8 @@ impl<H: Host> Shard<H> {
             drop(state);
             if have_changed {
                 match source {
-                    Source::Producer(_) => self.limit_producers(partition, writer),
-                    Source::Leader => self.limit_followed_producers(partition, batch.header.max_timestamp),
+                    AppendSource::Producer(_) => self.limit_producers(partition, writer),
+                    AppendSource::Leader => self.limit_followed_producers(partition, batch.header.max_timestamp),
                 }
             }
             let segment_end = match last {
@@ -277,7 +277,7 @@ impl<H: Host> Shard<H> {
         let staged = (!must_flush && !is_direct && !is_deferred())
             .then(|| self.stage(partition, &batch))
             .flatten();
-        let mut entry = Entry {
+        let mut entry = JournalEntry {
             must_flush,
             context: Completion::Batch {
                 partition: Rc::clone(partition),
@@ -310,7 +310,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Sends a batch to its segment, and leaves only its header for the journal.
-    fn write_beside_journal(&self, partition: &Rc<Partition>, entry: &mut Entry<Completion>) {
+    fn write_beside_journal(&self, partition: &Rc<Partition>, entry: &mut JournalEntry<Completion>) {
         let (batch, permit) = (entry.batch.clone(), entry.permit.clone());
         if partition.direct_writes.borrow_mut().queue(batch, permit) {
             self.start_direct_writes(partition);
@@ -338,7 +338,7 @@ impl<H: Host> Shard<H> {
         context: Completion,
         done: impl Fn() -> Option<T>,
     ) -> Result<T, StorageError> {
-        let entry = Entry {
+        let entry = JournalEntry {
             batch: Batch {
                 header,
                 payload: Bytes::new(),
@@ -354,14 +354,14 @@ impl<H: Host> Shard<H> {
 
     /// Queues an entry in the journal, unless the partition is gone or offline: the journal may hold
     /// records of its next replica already, or all that is carried forward.
-    pub(super) fn enter(&self, partition: &Partition, entry: Entry<Completion>) {
+    pub(super) fn enter(&self, partition: &Partition, entry: JournalEntry<Completion>) {
         if partition.check_lasting().is_ok() {
             self.push_to_journal(entry);
         }
     }
 
     /// Queues an entry in the journal.
-    pub(in crate::shard) fn push_to_journal(&self, entry: Entry<Completion>) {
+    pub(in crate::shard) fn push_to_journal(&self, entry: JournalEntry<Completion>) {
         let header = &entry.batch.header;
         let is_batch = matches!(header.kind, RecordKind::Batch | RecordKind::PendingExtent);
         let priority = match is_batch && header.format == PayloadFormat::Metadata {

@@ -11,11 +11,11 @@ use futures_lite::future;
 use crate::{
     error::StorageError,
     host::Host,
-    journal::{Group, WRITES_MAX, WriteMode, Written},
+    journal::{WRITES_MAX, WriteGroup, WriteMode, WrittenGroup},
     shard::{Shard, partition::Partition, state::Completion, writing::groups::Groups},
 };
 
-type Outcome = (Group<Completion>, Result<Written, StorageError>);
+type Outcome = (WriteGroup<Completion>, Result<WrittenGroup, StorageError>);
 
 /// A group on its way to the disk. Only writes of the same [`WriteMode`] are in flight together.
 struct Write<'a> {
@@ -23,20 +23,20 @@ struct Write<'a> {
     /// [`Host::uptime`] when it was submitted.
     submitted: Duration,
     has_turn: bool,
-    state: State<'a>,
+    state: WriteState<'a>,
 }
 
-enum State<'a> {
+enum WriteState<'a> {
     InFlight(Pin<Box<dyn Future<Output = Outcome> + 'a>>),
-    Ended(Group<Completion>, Result<Written, StorageError>),
+    Ended(WriteGroup<Completion>, Result<WrittenGroup, StorageError>),
 }
 
 impl Write<'_> {
     /// Waits until the write has ended. May be dropped and called again.
     async fn wait_end(&mut self) {
-        if let State::InFlight(write) = &mut self.state {
+        if let WriteState::InFlight(write) = &mut self.state {
             let (group, written) = write.await;
-            self.state = State::Ended(group, written);
+            self.state = WriteState::Ended(group, written);
         }
     }
 }
@@ -84,11 +84,11 @@ impl<H: Host> Shard<H> {
                 has_turn: turn.is_some(),
                 // Two futures, so that the one without a turn stays small.
                 state: match turn {
-                    Some(turn) => State::InFlight(Box::pin(async move {
+                    Some(turn) => WriteState::InFlight(Box::pin(async move {
                         let written = turn.run(group.bytes(), journal.write(&group)).await;
                         (group, written)
                     })),
-                    None => State::InFlight(Box::pin(async move {
+                    None => WriteState::InFlight(Box::pin(async move {
                         let written = journal.write(&group).await;
                         (group, written)
                     })),
@@ -143,7 +143,7 @@ impl<H: Host> Shard<H> {
             return ControlFlow::Continue(());
         };
         oldest.wait_end().await;
-        let State::Ended(group, written) = oldest.state else {
+        let WriteState::Ended(group, written) = oldest.state else {
             return ControlFlow::Continue(());
         };
         let inner = &self.0;
@@ -173,7 +173,7 @@ impl<H: Host> Shard<H> {
         ControlFlow::Continue(())
     }
 
-    fn complete(&self, group: Group<Completion>) {
+    fn complete(&self, group: WriteGroup<Completion>) {
         let counters = &self.0.counters;
         counters.groups.set(counters.groups.get() + 1);
         let mut appended: Vec<Rc<Partition>> = Vec::with_capacity(group.entries.len().min(64));

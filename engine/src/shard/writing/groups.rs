@@ -6,7 +6,7 @@ use uuid::Uuid;
 use crate::{
     device::{DiskTurn, Flow, Lane},
     host::Host,
-    journal::Group,
+    journal::WriteGroup,
     shard::state::{Completion, Inner},
 };
 
@@ -46,7 +46,7 @@ impl<'a, H: Host> Groups<'a, H> {
 
     /// Waits for entries and for the disk, and takes the entries that have gathered by then. May be dropped and called
     /// again.
-    pub(super) async fn next(&mut self) -> (Group<Completion>, Option<DiskTurn<'a, H>>) {
+    pub(super) async fn next(&mut self) -> (WriteGroup<Completion>, Option<DiskTurn<'a, H>>) {
         let Inner {
             host, journal, disk, ..
         } = self.shard;

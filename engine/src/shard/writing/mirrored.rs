@@ -13,7 +13,7 @@ use crate::{
     log::producer_state::PRODUCERS_MAX,
     shard::{
         Shard,
-        writing::append::{Appended, Source},
+        writing::append::{AppendSource, Appended},
     },
     sync::Permit,
     types::{LeaderEpoch, Offset, PartitionKey},
@@ -160,6 +160,6 @@ impl<H: Host> Shard<H> {
         for batch in (batches.iter_mut()).filter(|batch| batch.payload.len() > COPIED_PAYLOAD_BYTES_MAX) {
             batch.payload = self.0.host.copy_payload(&batch.payload);
         }
-        Ok(self.append_to_log(&partition, batches, permit, Source::Producer(None)))
+        Ok(self.append_to_log(&partition, batches, permit, AppendSource::Producer(None)))
     }
 }

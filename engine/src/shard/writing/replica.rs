@@ -34,7 +34,7 @@ use crate::{
             segment_walk::{Walk, WalkItem},
         },
         state::Completion,
-        writing::append::Source,
+        writing::append::AppendSource,
     },
     sync::Permit,
     types::{LeaderEpoch, Offset, PartitionKey, PartitionMap, align_up},
@@ -174,7 +174,7 @@ impl<H: Host> Shard<H> {
             (next, epoch) = (header.last_offset + 1, header.leader_epoch);
         }
         Ok(self
-            .append_to_log(&partition, batches, permit, Source::Leader)
+            .append_to_log(&partition, batches, permit, AppendSource::Leader)
             .end_offset)
     }
 

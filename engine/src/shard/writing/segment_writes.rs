@@ -13,7 +13,7 @@ use crate::{
     error::StorageError,
     format::{batch::Batch, layout::BLOCK},
     host::{Host, HostFile},
-    journal::Entry,
+    journal::JournalEntry,
     segment::{self, Missing, SegmentFile, Writer, partition_dir, segment_path},
     shard::{Shard, partition::Partition, state::Completion},
     types::{Offset, align_up},
@@ -139,7 +139,7 @@ impl<H: Host> Shard<H> {
     /// Has the journal take whole batches of which it has the headers.
     fn redirect(&self, partition: &Rc<Partition>, group: &[Batch]) {
         for batch in group {
-            let entry = Entry {
+            let entry = JournalEntry {
                 context: Completion::Redirected {
                     partition: Rc::clone(partition),
                     end_offset: batch.header.last_offset + 1,

@@ -21,7 +21,7 @@ use crate::{
         layout::{BLOCK, Features},
     },
     host::Host,
-    journal::{Entry, Priority},
+    journal::{JournalEntry, Priority},
     memory_journal::{
         EntryPosition, Lost, MemoryJournalConfig, Open,
         format::Identity,
@@ -101,7 +101,7 @@ impl<H: Host> Shard<H> {
     }
 
     /// Queues a staged batch in the journal, without starting a write unless enough has gathered.
-    pub(super) fn gather(&self, entry: Entry<Completion>) {
+    pub(super) fn gather(&self, entry: JournalEntry<Completion>) {
         let (journal, staging) = (&self.0.journal, &self.0.staging);
         let room = staging
             .config

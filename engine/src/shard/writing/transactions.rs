@@ -13,7 +13,7 @@ use crate::{
     log::{LogState, OPEN_TRANSACTIONS_MAX},
     shard::{
         Partition, Shard,
-        writing::append::{Appended, Source, kafka_batches},
+        writing::append::{AppendSource, Appended, kafka_batches},
     },
     sync::{Permit, Usage},
     types::{LeaderEpoch, PartitionKey},
@@ -48,7 +48,7 @@ impl<H: Host> Shard<H> {
             return Err(AppendError::DiskFull { reason });
         }
         partition.with_state(|s| s.transactions.check_marker(&marker, &s.producers))?;
-        Ok(self.append_to_log(&partition, batches, permit, Source::Producer(None)))
+        Ok(self.append_to_log(&partition, batches, permit, AppendSource::Producer(None)))
     }
 
     /// As [`append`](Self::append), for a coordinator's batches. Those that it writes in a producer's

@@ -6,7 +6,7 @@ use millrace_engine::{Offset, disk::sim::SimHost, format::batch::HEADER_LEN, hos
 
 use super::{
     Log, Writer,
-    model::Entry,
+    model::ModelRecord,
     replicas::{batches, entry, files, open, others, repair, unsure},
 };
 
@@ -28,7 +28,7 @@ fn with_diverged(test: impl AsyncFnOnce(&SimHost, &[Log], &Path, &[u64])) {
             ..Writer::default()
         };
         for (n, writer) in (0..).zip([Writer::default(), Writer::default(), in_transaction]) {
-            let entry = Entry {
+            let entry = ModelRecord {
                 timestamp: 1 + n as i64,
                 ..entry(n, Some("value".into()))
             };

@@ -22,7 +22,7 @@ use millrace_engine::{
 
 use super::{
     CONFIG, Log, SMALL, Writer, files,
-    model::{Entry, Model, Stored},
+    model::{Model, ModelRecord, Stored},
     pass, unless_cut,
 };
 use crate::common::{after_cut, config, key, seeds};
@@ -53,7 +53,7 @@ struct History<'a> {
 }
 
 impl History<'_> {
-    fn entries(&mut self, count: u64) -> Vec<Entry> {
+    fn entries(&mut self, count: u64) -> Vec<ModelRecord> {
         let mut entry = || {
             // From 6,000 bytes on a batch may go to its segment beside the journal.
             let len = if self.rng.below(12) == 0 {
@@ -62,7 +62,7 @@ impl History<'_> {
                 self.rng.below(900) as usize
             };
             let fill = self.rng.next_u64().to_le_bytes();
-            Entry {
+            ModelRecord {
                 key: (self.rng.below(25) != 0).then(|| Bytes::from("k".repeat(self.rng.below(14) as usize))),
                 value: (self.rng.below(5) != 0).then(|| fill.iter().copied().cycle().take(len).collect()),
                 timestamp: 1_000 + self.rng.below(1_000) as i64,

@@ -28,7 +28,7 @@ use millrace_engine::{
     shard::{Partition, Sender, Shard},
 };
 
-use self::model::{Entry, Stored};
+use self::model::{ModelRecord, Stored};
 use crate::common::{LOG, config, key, open_shards};
 
 const SMALL: LogConfig = LogConfig {
@@ -134,7 +134,7 @@ impl Log {
     }
 
     /// Appends a batch, and waits until it is durable.
-    async fn write(&self, entries: &[Entry], by: Writer) {
+    async fn write(&self, entries: &[ModelRecord], by: Writer) {
         let mut batch = BatchWriter::new(entries[0].timestamp, 0);
         for entry in entries {
             let value = entry.value.as_deref().map(|value| [value]);

@@ -14,7 +14,7 @@ use super::reversed;
 
 /// A record.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Entry {
+pub(super) struct ModelRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub timestamp: i64,
@@ -23,7 +23,7 @@ pub(super) struct Entry {
 /// What a consumer has read.
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(super) struct Stored {
-    pub records: BTreeMap<i64, Entry>,
+    pub records: BTreeMap<i64, ModelRecord>,
     pub markers: Vec<i64>,
 }
 
@@ -54,7 +54,7 @@ impl Stored {
             };
             for _ in 0..info.record_count {
                 let (delta, record, _) = fetched::read_record(&mut plain, 0).expect("sound");
-                let entry = Entry {
+                let entry = ModelRecord {
                     key: record.key,
                     value: record.value,
                     timestamp: info.base_timestamp + record.timestamp,
@@ -76,7 +76,7 @@ impl Stored {
 #[derive(Clone, Default)]
 pub(super) struct Model {
     /// Each record with its transaction's producer, if it has one.
-    pub records: BTreeMap<i64, (Entry, Option<i64>)>,
+    pub records: BTreeMap<i64, (ModelRecord, Option<i64>)>,
     /// Each marker with its producer.
     pub markers: BTreeMap<i64, (i64, Outcome)>,
     /// Everything below is acknowledged.
@@ -86,7 +86,7 @@ pub(super) struct Model {
 }
 
 /// The value of each key after these records.
-fn table<'a>(records: impl Iterator<Item = &'a Entry>) -> BTreeMap<&'a Bytes, &'a Bytes> {
+fn table<'a>(records: impl Iterator<Item = &'a ModelRecord>) -> BTreeMap<&'a Bytes, &'a Bytes> {
     let last: BTreeMap<_, _> = records
         .filter_map(|r| Some((r.key.as_ref()?, r.value.as_ref())))
         .collect();
@@ -102,7 +102,7 @@ impl Model {
     }
 
     /// The committed records in a range.
-    fn committed(&self, from: Offset, until: Offset) -> BTreeMap<i64, &Entry> {
+    fn committed(&self, from: Offset, until: Offset) -> BTreeMap<i64, &ModelRecord> {
         let is_committed = |offset: i64, producer: i64| {
             let marker = self.markers.range(offset..).find(|(_, (id, _))| *id == producer);
             marker.expect("decided below the last stable offset").1.1 == Outcome::Commit

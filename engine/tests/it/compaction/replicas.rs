@@ -18,7 +18,7 @@ use millrace_engine::{
     segment::partition_dir,
 };
 
-use super::{Log, SMALL, Writer, model::Entry};
+use super::{Log, SMALL, Writer, model::ModelRecord};
 use crate::common::{config, key, open_shards};
 
 /// The other replicas of `of`. `forge` may change what they send.
@@ -77,8 +77,8 @@ pub(super) async fn open(host: &SimHost, count: u32) -> Vec<Log> {
     (0..count).map(open).collect()
 }
 
-pub(super) fn entry(key: u64, value: Option<String>) -> Entry {
-    Entry {
+pub(super) fn entry(key: u64, value: Option<String>) -> ModelRecord {
+    ModelRecord {
         key: Some(format!("k{key}").into()),
         value: value.map(Bytes::from),
         timestamp: 1,
@@ -222,7 +222,7 @@ pub(super) async fn batches(log: &Log) -> BTreeMap<i64, (Offset, LeaderEpoch, By
 /// The last value of each key.
 pub(super) async fn table(log: &Log) -> BTreeMap<Option<Bytes>, Option<Bytes>> {
     let records = log.consume().await.records.into_values();
-    let is_aborted = |entry: &Entry| entry.value.as_ref().is_some_and(|value| value.starts_with(b"aborted"));
+    let is_aborted = |entry: &ModelRecord| entry.value.as_ref().is_some_and(|value| value.starts_with(b"aborted"));
     let records = records.inspect(|entry| assert!(!is_aborted(entry), "an aborted record is visible"));
     let mut table: BTreeMap<_, _> = records.map(|entry| (entry.key, entry.value)).collect();
     table.retain(|_, value| value.is_some());

@@ -15,7 +15,7 @@ use millrace_engine::{
     segment::{partition_dir, segment_path},
 };
 
-use super::{CONFIG, Log, Reversing, SMALL, Writer, files, formats::write_file, model::Entry, pass};
+use super::{CONFIG, Log, Reversing, SMALL, Writer, files, formats::write_file, model::ModelRecord, pass};
 use crate::common::{Plain, after_cut, config, key, open_shards};
 
 impl Log {
@@ -25,7 +25,7 @@ impl Log {
         let field = |text: &str| Bytes::copy_from_slice(text.as_bytes());
         let entry = |(timestamp, record): (i64, &str)| {
             let (key, value) = record.split_once('=').map_or((record, None), |(k, v)| (k, Some(v)));
-            Entry {
+            ModelRecord {
                 key: (!key.is_empty()).then(|| field(key)),
                 value: value.map(field),
                 timestamp,

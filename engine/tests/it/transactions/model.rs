@@ -15,7 +15,7 @@ const PRODUCERS: i64 = 4;
 
 /// A batch with one offset.
 #[derive(Clone, Copy, Debug)]
-enum Entry {
+enum ModelBatch {
     Plain,
     /// Producer id, epoch and sequence.
     Data((i64, i16, i32)),
@@ -24,18 +24,18 @@ enum Entry {
 
 #[derive(Default)]
 struct Model {
-    entries: Vec<Entry>,
+    entries: Vec<ModelBatch>,
     /// The highest high watermark so far.
     committed: usize,
     /// The entries before a truncation that is under way.
-    before: Option<Vec<Entry>>,
+    before: Option<Vec<ModelBatch>>,
 }
 
 impl Model {
     /// The marker of the transaction that has a batch at `at`, and its offset.
     fn end_of(&self, at: usize, id: i64) -> Option<(usize, Outcome)> {
         (self.entries.iter().enumerate().skip(at)).find_map(|(n, entry)| match entry {
-            Entry::End(marker) if marker.producer_id == id => Some((n, marker.outcome)),
+            ModelBatch::End(marker) if marker.producer_id == id => Some((n, marker.outcome)),
             _ => None,
         })
     }
@@ -46,7 +46,7 @@ impl Model {
             .iter()
             .enumerate()
             .filter_map(move |(at, entry)| match *entry {
-                Entry::Data((id, ..)) if self.end_of(at, id).is_none_or(|(end, _)| end >= limit) => Some((at, id)),
+                ModelBatch::Data((id, ..)) if self.end_of(at, id).is_none_or(|(end, _)| end >= limit) => Some((at, id)),
                 _ => None,
             })
     }
@@ -54,8 +54,8 @@ impl Model {
     /// The epoch and sequence of a producer's next batch.
     fn next_of(&self, id: i64) -> (i16, i32) {
         self.entries.iter().fold((0, 0), |next, entry| match *entry {
-            Entry::Data((of, epoch, sequence)) if of == id => (epoch, sequence + 1),
-            Entry::End(marker) if marker.producer_id == id && marker.bumps_epoch => (marker.producer_epoch, 0),
+            ModelBatch::Data((of, epoch, sequence)) if of == id => (epoch, sequence + 1),
+            ModelBatch::End(marker) if marker.producer_id == id && marker.bumps_epoch => (marker.producer_epoch, 0),
             _ => next,
         })
     }
@@ -72,9 +72,9 @@ impl Model {
         assert_eq!(held, log.partition.open_transactions().len(), "{context}");
         let from = rng.below(stable as u64 + 1) as usize;
         let is_visible = |at: &usize| match self.entries[*at] {
-            Entry::Plain => true,
-            Entry::Data((id, ..)) => self.end_of(*at, id).is_some_and(|(_, o)| o == Outcome::Commit),
-            Entry::End(_) => false,
+            ModelBatch::Plain => true,
+            ModelBatch::Data((id, ..)) => self.end_of(*at, id).is_some_and(|(_, o)| o == Outcome::Commit),
+            ModelBatch::End(_) => false,
         };
         let expected: Vec<i64> = (from..stable).filter(is_visible).map(|at| at as i64).collect();
         let consumed = log.consume(Offset(from as i64), rng.below(8_000) as usize).await;
@@ -100,16 +100,16 @@ impl Model {
         let len = rng.below(most) as usize;
         let outcome = [Outcome::Abort, Outcome::Commit][rng.below(2) as usize];
         let entry = match rng.below(8) {
-            0 => Entry::Plain,
+            0 => ModelBatch::Plain,
             // Odd producers use protocol version 2.
-            1..4 if id % 2 == 1 => Entry::End(bumping(id, epoch + 1, outcome)),
-            1..3 => Entry::End(marker(id, epoch, outcome)),
-            _ => Entry::Data((id, epoch, sequence)),
+            1..4 if id % 2 == 1 => ModelBatch::End(bumping(id, epoch + 1, outcome)),
+            1..3 => ModelBatch::End(marker(id, epoch, outcome)),
+            _ => ModelBatch::Data((id, epoch, sequence)),
         };
         let appended = match entry {
-            Entry::Plain => log.append(plain((-1, -1, -1), len)).await,
-            Entry::Data(producer) => log.append(transactional(producer, len)).await,
-            Entry::End(marker) => log.end(marker).await,
+            ModelBatch::Plain => log.append(plain((-1, -1, -1), len)).await,
+            ModelBatch::Data(producer) => log.append(transactional(producer, len)).await,
+            ModelBatch::End(marker) => log.end(marker).await,
         };
         let appended = appended.unwrap_or_else(|e| panic!("{context}: {entry:?}: {e}"));
         assert_eq!(appended.base_offset.0, self.entries.len() as i64, "{context}");
@@ -186,7 +186,7 @@ fn consumers_see_exactly_the_committed_records_after_any_power_cut() {
             salvage.visit(key(0), note).await
         });
         assert_eq!(salvaged.expect("ends").expect("readable"), [], "seed {seed}");
-        let expected = model.entries.iter().map(|entry| matches!(entry, Entry::End(_)));
+        let expected = model.entries.iter().map(|entry| matches!(entry, ModelBatch::End(_)));
         assert!(expected.eq(markers), "seed {seed}");
     }
     assert!(cuts > 0 || seeds(60).len() == 1);

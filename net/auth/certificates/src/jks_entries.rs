@@ -26,7 +26,7 @@ pub(super) fn file_digest(body: &[u8], password: &[u8]) -> Sha1 {
 }
 
 /// An encrypted key with its chain, or one trusted certificate.
-pub(super) struct Entry<'a> {
+pub(super) struct JksEntry<'a> {
     pub(super) key: Option<&'a [u8]>,
     pub(super) chain: Vec<&'a [u8]>,
 }
@@ -62,7 +62,7 @@ impl<'a> Rest<'a> {
         self.bytes()
     }
 
-    fn entry(&mut self, version: u32) -> Option<Entry<'a>> {
+    fn entry(&mut self, version: u32) -> Option<JksEntry<'a>> {
         let (tag, _alias, _created) = (self.number()?, self.text()?, self.array::<8>()?);
         let (key, count) = match tag {
             PRIVATE_KEY_TAG => (Some(self.bytes()?), self.number()?),
@@ -70,12 +70,12 @@ impl<'a> Rest<'a> {
             _ => return None,
         };
         let chain = (0..count).map(|_| self.certificate(version)).collect::<Option<_>>()?;
-        Some(Entry { key, chain })
+        Some(JksEntry { key, chain })
     }
 }
 
 /// The entries of a file without its digest; `None` if it is damaged.
-pub(super) fn read(body: &[u8]) -> Option<Vec<Entry<'_>>> {
+pub(super) fn read(body: &[u8]) -> Option<Vec<JksEntry<'_>>> {
     let mut rest = Rest(body);
     let (_magic, version, count) = (rest.number()?, rest.number()?, rest.number()?);
     (0..count).map(|_| rest.entry(version)).collect()

@@ -21,5 +21,5 @@ mod trust;
 pub use formats::{Contents, revocation_lists};
 pub use policy::{Policy, PolicyError};
 pub use problems::{Problem, TlsFileError, explain};
-pub use stores::{KeyStore, Source, TrustStore, identity};
+pub use stores::{KeySource, KeyStore, TrustStore, identity};
 pub use trust::Trust;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use millrace_wire::text::Secret;
 use thiserror::Error;
 
-use crate::{KeyStore, Source};
+use crate::{KeySource, KeyStore};
 
 /// Settings that do not name exactly one key store or trust store.
 #[derive(Debug, Error)]
@@ -34,11 +34,11 @@ pub enum StoreError {
 pub fn source(
     (file, path): (&'static str, Option<PathBuf>),
     (inline, pem): (&'static str, Option<Secret>),
-) -> Result<Option<Source>, StoreError> {
+) -> Result<Option<KeySource>, StoreError> {
     match (path, pem) {
         (Some(_), Some(_)) => Err(StoreError::Both { file, inline }),
-        (Some(path), None) => Ok(Some(Source::File(path))),
-        (None, pem) => Ok(pem.map(|pem| Source::Inline { setting: inline, pem })),
+        (Some(path), None) => Ok(Some(KeySource::File(path))),
+        (None, pem) => Ok(pem.map(|pem| KeySource::Inline { setting: inline, pem })),
     }
 }
 
@@ -47,15 +47,15 @@ pub fn source(
 /// # Errors
 /// [`StoreError`] if two settings name the same store, or a key or its certificates are missing.
 pub fn key_store(
-    certificates: Option<Source>,
-    key: Option<Source>,
+    certificates: Option<KeySource>,
+    key: Option<KeySource>,
     password: Option<Secret>,
     key_password: Option<Secret>,
 ) -> Result<Option<KeyStore>, StoreError> {
     match (certificates, &key) {
         (None, None) => Ok(None),
         (None, Some(_)) => Err(StoreError::NoChain),
-        (Some(Source::Inline { .. }), None) => Err(StoreError::NoKey),
+        (Some(KeySource::Inline { .. }), None) => Err(StoreError::NoKey),
         (Some(certificates), _) => Ok(Some(KeyStore {
             certificates,
             key,

@@ -21,7 +21,7 @@ use super::{
 
 /// Where keys or certificates are.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Source {
+pub enum KeySource {
     /// In a file of any format.
     File(PathBuf),
     /// In a setting, as PEM.
@@ -33,7 +33,7 @@ pub enum Source {
     },
 }
 
-impl Source {
+impl KeySource {
     /// The file, if it is one.
     #[must_use]
     pub fn path(&self) -> Option<&Path> {
@@ -87,9 +87,9 @@ impl Source {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct KeyStore {
     /// Where the certificates are, in any order.
-    pub certificates: Source,
+    pub certificates: KeySource,
     /// Where the key is, if not with the certificates.
-    pub key: Option<Source>,
+    pub key: Option<KeySource>,
     /// `ssl.keystore.password`, for PKCS#12 and JKS.
     pub password: Option<Secret>,
     /// `ssl.key.password`, for a key in PEM or JKS. As in Kafka, the default is the store's.
@@ -119,7 +119,7 @@ impl KeyStore {
         self.unlock().map(|(_, key)| key)
     }
 
-    fn key_source(&self) -> &Source {
+    fn key_source(&self) -> &KeySource {
         self.key.as_ref().unwrap_or(&self.certificates)
     }
 
@@ -153,7 +153,7 @@ impl KeyStore {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TrustStore {
     /// Where they are.
-    pub certificates: Source,
+    pub certificates: KeySource,
     /// `ssl.truststore.password`. JKS can be read without it.
     pub password: Option<Secret>,
 }

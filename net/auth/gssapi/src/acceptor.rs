@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    error::{Failure, GssError, code},
+    error::{CallFailure, GssError, code},
     keytab::Keytab,
     library::{Accepted, Context, Credentials, Library, PRINCIPAL, Usage, c_string},
     messages::{self, MESSAGE_BYTES_MAX, NO_LAYER},
@@ -99,7 +99,7 @@ impl Acceptor {
         Ok((acceptance, proof))
     }
 
-    fn explain(&self, failure: Failure) -> GssError {
+    fn explain(&self, failure: CallFailure) -> GssError {
         match failure.code {
             code::REPEAT => GssError::Replayed,
             code::NOT_US => GssError::OtherService {

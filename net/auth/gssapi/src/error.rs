@@ -112,7 +112,7 @@ pub(crate) mod code {
 
 /// A call of the library that has failed.
 #[derive(Debug)]
-pub(crate) struct Failure {
+pub(crate) struct CallFailure {
     pub(crate) call: &'static str,
     /// One of [`code`], or any other number.
     pub(crate) code: u32,
@@ -122,8 +122,8 @@ pub(crate) struct Failure {
 }
 
 /// The errors that mean the same for both sides.
-impl From<Failure> for GssError {
-    fn from(failure: Failure) -> Self {
+impl From<CallFailure> for GssError {
+    fn from(failure: CallFailure) -> Self {
         match failure.code {
             code::SKEW | code::SKEW_IN_REPLY | code::NOT_YET_VALID => Self::ClockSkew,
             code::EXPIRED => Self::Expired,

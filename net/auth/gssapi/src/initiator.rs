@@ -13,7 +13,7 @@ use std::{
 };
 
 use crate::{
-    error::{Failure, GssError, code},
+    error::{CallFailure, GssError, code},
     keytab::Keytab,
     library::{Context, Credentials, HOST_SERVICE, Library, PRINCIPAL, Usage, c_string},
     messages::{self, MESSAGE_BYTES_MAX, NO_LAYER},
@@ -25,13 +25,13 @@ const NO_KEYS: &str = "MEMORY:millrace-no-keys";
 /// A principal that logs in, and the source of its tickets.
 #[derive(Debug)]
 pub struct Initiator {
-    source: Source,
+    source: TicketSource,
     /// Logins take turns, so that they share the tickets that the first one gets from the KDC.
     turn: Mutex<()>,
 }
 
 #[derive(Debug)]
-enum Source {
+enum TicketSource {
     /// The library gets tickets, keeps them in a cache in memory, and replaces them after half of
     /// their lifetime.
     Keytab { keytab: Keytab, cache: CString },
@@ -51,7 +51,7 @@ impl Initiator {
     pub fn with_keytab(keytab: &Path, principal: &str) -> Self {
         static CACHES: AtomicU64 = AtomicU64::new(0);
         let cache = format!("MEMORY:millrace-{}", CACHES.fetch_add(1, Ordering::Relaxed));
-        Self::of(Source::Keytab {
+        Self::of(TicketSource::Keytab {
             keytab: Keytab::new(keytab, principal),
             cache: CString::new(cache).expect("letters and digits"),
         })
@@ -61,13 +61,13 @@ impl Initiator {
     /// default cache, and without `principal` the cache's own.
     #[must_use]
     pub fn with_ticket_cache(name: Option<&str>, principal: Option<&str>) -> Self {
-        Self::of(Source::Cache {
+        Self::of(TicketSource::Cache {
             name: name.map(str::to_owned),
             principal: principal.map(str::to_owned),
         })
     }
 
-    fn of(source: Source) -> Self {
+    fn of(source: TicketSource) -> Self {
         let turn = Mutex::new(());
         Self { source, turn }
     }
@@ -76,15 +76,15 @@ impl Initiator {
     #[must_use]
     pub fn principal(&self) -> Option<&str> {
         match &self.source {
-            Source::Keytab { keytab, .. } => Some(&keytab.principal),
-            Source::Cache { principal, .. } => principal.as_deref(),
+            TicketSource::Keytab { keytab, .. } => Some(&keytab.principal),
+            TicketSource::Cache { principal, .. } => principal.as_deref(),
         }
     }
 
     /// Whether it takes whatever ticket the process's user has.
     #[must_use]
     pub fn uses_default_cache(&self) -> bool {
-        matches!(self.source, Source::Cache { name: None, .. })
+        matches!(self.source, TicketSource::Cache { name: None, .. })
     }
 
     /// Makes the first message for the principal `service/host`. This reads files and may ask the
@@ -104,35 +104,37 @@ impl Initiator {
 
     fn credentials(&self, library: &Library) -> Result<Credentials, GssError> {
         let places = match &self.source {
-            Source::Keytab { keytab, cache } => {
+            TicketSource::Keytab { keytab, cache } => {
                 vec![
                     (c"client_keytab", c_string(keytab.checked_name()?)?),
                     (c"ccache", cache.clone()),
                 ]
             }
-            Source::Cache { name: Some(name), .. } => {
+            TicketSource::Cache { name: Some(name), .. } => {
                 vec![(c"client_keytab", c_string(NO_KEYS)?), (c"ccache", c_string(&**name)?)]
             }
-            Source::Cache { name: None, .. } => Vec::new(),
+            TicketSource::Cache { name: None, .. } => Vec::new(),
         };
         let name = self.principal().map(|principal| library.name(principal, &PRINCIPAL));
         let found = library.credentials(name.transpose()?.as_ref(), Usage::Initiate, &places);
         found.map_err(|failure| self.explain(failure))
     }
 
-    fn explain(&self, failure: Failure) -> GssError {
+    fn explain(&self, failure: CallFailure) -> GssError {
         let detail = failure.detail.clone();
         match (failure.code, &self.source) {
             (code::CLIENT_UNKNOWN, _) => GssError::UnknownClient { detail },
             (code::SERVICE_UNKNOWN, _) => GssError::UnknownService { detail },
             (code::KDC_UNREACHABLE | code::REALM_UNKNOWN | code::SERVICE_UNAVAILABLE, _) => GssError::NoKdc { detail },
-            (code::PREAUTH_FAILED | code::BAD_INTEGRITY, Source::Keytab { .. }) => GssError::RejectedKey { detail },
+            (code::PREAUTH_FAILED | code::BAD_INTEGRITY, TicketSource::Keytab { .. }) => {
+                GssError::RejectedKey { detail }
+            }
             // The library asks the KDC only if the keytab has a key, and otherwise reports the empty cache.
-            (code::NO_CACHE, Source::Keytab { keytab, .. }) => keytab.lacks_key(),
+            (code::NO_CACHE, TicketSource::Keytab { keytab, .. }) => keytab.lacks_key(),
             // The library hides why it could not replace the ticket, and tries again at the next login.
-            (code::EXPIRED, Source::Keytab { .. }) => GssError::NoKdc { detail },
-            (code::EXPIRED, Source::Cache { .. }) => GssError::Expired,
-            (_, Source::Cache { .. }) if failure.lacks_credentials => GssError::NoTicket { detail },
+            (code::EXPIRED, TicketSource::Keytab { .. }) => GssError::NoKdc { detail },
+            (code::EXPIRED, TicketSource::Cache { .. }) => GssError::Expired,
+            (_, TicketSource::Cache { .. }) if failure.lacks_credentials => GssError::NoTicket { detail },
             _ => failure.into(),
         }
     }
@@ -140,7 +142,7 @@ impl Initiator {
 
 impl Drop for Initiator {
     fn drop(&mut self) {
-        if let Source::Keytab { cache, .. } = &self.source
+        if let TicketSource::Keytab { cache, .. } = &self.source
             && let Some(library) = Library::loaded()
         {
             library.destroy_cache(cache);

@@ -15,7 +15,7 @@ use std::{
 };
 
 use crate::{
-    error::{Failure, GssError},
+    error::{CallFailure, GssError},
     messages::KERBEROS_OID,
 };
 
@@ -220,7 +220,7 @@ impl Library {
     }
 
     /// Runs a function that takes a minor status and may fill a buffer. Returns a copy of that buffer.
-    fn call(&self, call: &'static str, run: impl FnOnce(&mut u32, &mut Buffer) -> u32) -> Result<Vec<u8>, Failure> {
+    fn call(&self, call: &'static str, run: impl FnOnce(&mut u32, &mut Buffer) -> u32) -> Result<Vec<u8>, CallFailure> {
         let mut minor = 0;
         let mut major = 0;
         let output = self.filled(|buffer| major = run(&mut minor, buffer));
@@ -236,7 +236,7 @@ impl Library {
         let printable = text
             .chars()
             .map(|letter| if letter.is_control() { '?' } else { letter });
-        Err(Failure {
+        Err(CallFailure {
             call,
             code: minor.wrapping_sub(CODE_BASE),
             lacks_credentials: major & ERROR_BITS == NO_CREDENTIALS,
@@ -266,7 +266,7 @@ impl Library {
         self.filled(|text| _ = unsafe { (self.gss_display_status)(&mut 0, status, kind, null(), &mut 0, text) })
     }
 
-    pub(crate) fn name(&self, text: &str, form: &'static Oid) -> Result<Name, Failure> {
+    pub(crate) fn name(&self, text: &str, form: &'static Oid) -> Result<Name, CallFailure> {
         let mut name = Owned::null(self.gss_release_name);
         // SAFETY: see the head of this file. The library copies the text.
         self.call("gss_import_name", |minor, _| unsafe {
@@ -282,7 +282,7 @@ impl Library {
         name: Option<&Name>,
         usage: Usage,
         places: &[(&'static CStr, CString)],
-    ) -> Result<Credentials, Failure> {
+    ) -> Result<Credentials, CallFailure> {
         let entries = Vec::from_iter(places.iter().map(|(key, value)| StoreEntry {
             key: key.as_ptr(),
             value: value.as_ptr(),
@@ -319,7 +319,11 @@ impl Library {
 
     /// Makes a client's first message, for which it may ask the KDC. It delegates nothing, and asks
     /// for no proof, so that one call completes the context.
-    pub(crate) fn initiate(&'static self, own: &Credentials, service: &Name) -> Result<(Context, Vec<u8>), Failure> {
+    pub(crate) fn initiate(
+        &'static self,
+        own: &Credentials,
+        service: &Name,
+    ) -> Result<(Context, Vec<u8>), CallFailure> {
         let mut context = Context::null(self);
         // SAFETY: see the head of this file.
         let message = self.call("gss_init_sec_context", |minor, message| unsafe {
@@ -343,7 +347,7 @@ impl Library {
     }
 
     /// Verifies a client's first message. One that needs a further call, as in DCE's style, fails.
-    pub(crate) fn accept(&'static self, own: &Credentials, message: &[u8]) -> Result<Accepted, Failure> {
+    pub(crate) fn accept(&'static self, own: &Credentials, message: &[u8]) -> Result<Accepted, CallFailure> {
         let mut context = Context::null(self);
         let mut name = Owned::null(self.gss_release_name);
         let mut lifetime_s = 0;
@@ -420,7 +424,7 @@ impl Context {
     }
 
     /// Signs a message, without encrypting it.
-    pub(crate) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn wrap(&mut self, message: &[u8]) -> Result<Vec<u8>, CallFailure> {
         // SAFETY: see the head of this file.
         self.library.call("gss_wrap", |minor, signed| unsafe {
             (self.library.gss_wrap)(minor, self.handle, 0, 0, &Buffer::of(message), null_mut(), signed)
@@ -429,7 +433,7 @@ impl Context {
 
     /// The contents of a message that the other side has signed. Remarks on its sequence number do
     /// not count, since each side signs only one.
-    pub(crate) fn unwrap(&mut self, signed: &[u8]) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn unwrap(&mut self, signed: &[u8]) -> Result<Vec<u8>, CallFailure> {
         // A copy, because the library may rotate the bytes in place (RFC 4121, section 4.2.5).
         let mut copy = signed.to_vec();
         let signed = Buffer {

@@ -4,7 +4,7 @@ use proc_macro2::{TokenStream, TokenTree};
 use quote::{format_ident, quote};
 use syn::{Attribute, DeriveInput, Field, Ident, LitInt, LitStr, Result, Token, Type, ext::IdentExt};
 
-pub(crate) struct Options {
+pub(crate) struct TypeAttributes {
     pub(crate) name: LitStr,
     pub(crate) version: u32,
     /// The type that rkyv's derive archives this one as, unless `as` names one that exists already.
@@ -13,7 +13,7 @@ pub(crate) struct Options {
     pub(crate) is_remote: bool,
 }
 
-impl Options {
+impl TypeAttributes {
     pub(crate) fn read(input: &DeriveInput) -> Result<Self> {
         let ident = input.ident.unraw();
         let mut options = Self {

@@ -8,7 +8,7 @@ use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 use syn::{Data, DeriveInput, Error, Fields, Ident, Member, Result, ext::IdentExt, parse_quote, spanned::Spanned};
 
-use crate::attributes::{Options, opaque_name};
+use crate::attributes::{TypeAttributes, opaque_name};
 
 /// Implements `Value` with the hash of the type's whole archived layout.
 #[proc_macro_derive(Value, attributes(value))]
@@ -18,7 +18,7 @@ pub fn derive_value(input: proc_macro::TokenStream) -> proc_macro::TokenStream {
 }
 
 fn expand(input: &DeriveInput) -> Result<TokenStream> {
-    let options = Options::read(input)?;
+    let options = TypeAttributes::read(input)?;
     let layout = options.archived.as_ref().map(|archived| impl_layout(input, archived));
     let layout = layout.transpose()?;
     // One name cannot tell the instances of a generic type apart, so it can only be a field's type.
@@ -33,7 +33,7 @@ fn expand(input: &DeriveInput) -> Result<TokenStream> {
     })
 }
 
-fn impl_value(input: &DeriveInput, Options { name, version, .. }: &Options) -> TokenStream {
+fn impl_value(input: &DeriveInput, TypeAttributes { name, version, .. }: &TypeAttributes) -> TokenStream {
     let (ident, (declared, used, bounds)) = (&input.ident, input.generics.split_for_impl());
     let lifetimes = input.generics.lifetimes().map(|_| quote!('static));
     quote! {

@@ -3,7 +3,7 @@
 
 use crate::{
     opaque::{Address, Known},
-    shape::{Field, Format, Kind, Schema, TypeIndex},
+    shape::{Field, Format, Schema, ShapeKind, TypeIndex},
 };
 
 /// Levels of types in one another, which bounds the stack and ends a type that contains itself.
@@ -40,22 +40,22 @@ impl Search<'_> {
         let (of, format) = (&self.schema.types[index], self.schema.format);
         let word = of_number(format, format.pointer_bytes);
         let (alignment, end) = match &of.kind {
-            Kind::Unit | Kind::Bool | Kind::Uuid => return Some(1),
-            Kind::Char => return Some(of_number(format, 4)),
-            Kind::Unsigned | Kind::Signed | Kind::Float => return Some(of_number(format, of.size)),
-            Kind::String | Kind::BoxedStr | Kind::Pointer(_) | Kind::List(_) => return Some(word),
-            Kind::Array { item, .. } => return self.of(*item, depth),
-            Kind::Opaque { .. } => {
+            ShapeKind::Unit | ShapeKind::Bool | ShapeKind::Uuid => return Some(1),
+            ShapeKind::Char => return Some(of_number(format, 4)),
+            ShapeKind::Unsigned | ShapeKind::Signed | ShapeKind::Float => return Some(of_number(format, of.size)),
+            ShapeKind::String | ShapeKind::BoxedStr | ShapeKind::Pointer(_) | ShapeKind::List(_) => return Some(word),
+            ShapeKind::Array { item, .. } => return self.of(*item, depth),
+            ShapeKind::Opaque { .. } => {
                 return Known::of(of, format).map(|known| match known {
                     Known::Table(_) | Known::Tree(_) => word,
                     Known::Address(Address::Socket) => of_number(format, 4),
                     Known::Address(_) => 1,
                 });
             }
-            Kind::Struct(fields) => self.fields(fields, 0, depth)?,
+            ShapeKind::Struct(fields) => self.fields(fields, 0, depth)?,
             // The tag is one byte.
-            Kind::Option(some) => self.fields(std::slice::from_ref(some), 1, depth)?,
-            Kind::Enum(variants) => variants.iter().try_fold((1, 1), |(alignment, end), variant| {
+            ShapeKind::Option(some) => self.fields(std::slice::from_ref(some), 1, depth)?,
+            ShapeKind::Enum(variants) => variants.iter().try_fold((1, 1), |(alignment, end), variant| {
                 let own = self.fields(&variant.fields, 1, depth)?;
                 Some((own.0.max(alignment), own.1.max(end)))
             })?,

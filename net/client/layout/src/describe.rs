@@ -2,7 +2,7 @@
 
 use std::{any::TypeId, collections::HashMap};
 
-use crate::shape::{Field, Kind, Shape, Type, TypeIndex, Variant};
+use crate::shape::{Field, Shape, ShapeKind, Type, TypeIndex, Variant};
 
 /// An archived type that can describe itself. `#[derive(Value)]` implements it for the archived form
 /// of a type, and this crate for rkyv's own types.
@@ -17,7 +17,7 @@ pub trait Layout: Sized + 'static {
 
 /// A field that has no offset yet.
 #[derive(Debug)]
-pub struct Part {
+pub struct UnplacedField {
     name: &'static str,
     of: TypeIndex,
     size: usize,
@@ -73,23 +73,28 @@ impl Types {
         })
     }
 
-    pub(crate) fn part<F: Layout>(&mut self, name: &'static str) -> Part {
-        Part::new::<F>(name, self.add::<F>())
+    pub(crate) fn part<F: Layout>(&mut self, name: &'static str) -> UnplacedField {
+        UnplacedField::new::<F>(name, self.add::<F>())
     }
 
     /// A field. The function is never called: it lets the compiler find the field's archived type.
-    pub fn field<S, F: Layout>(&mut self, name: &'static str, _: fn(&S) -> Option<&F>) -> Part {
+    pub fn field<S, F: Layout>(&mut self, name: &'static str, _: fn(&S) -> Option<&F>) -> UnplacedField {
         self.part::<F>(name)
     }
 
     /// As [`Self::field`], for a type that is known only by its size and by `type_name`.
-    pub fn opaque_field<S, F>(&mut self, name: &'static str, _: fn(&S) -> Option<&F>, type_name: &str) -> Part {
+    pub fn opaque_field<S, F>(
+        &mut self,
+        name: &'static str,
+        _: fn(&S) -> Option<&F>,
+        type_name: &str,
+    ) -> UnplacedField {
         let (size, Shape(kind)) = (size_of::<F>(), Shape::opaque(type_name, []));
-        Part::new::<F>(name, self.intern(Type { size, kind }))
+        UnplacedField::new::<F>(name, self.intern(Type { size, kind }))
     }
 }
 
-impl Part {
+impl UnplacedField {
     fn new<F>(name: &'static str, of: TypeIndex) -> Self {
         let (size, alignment) = (size_of::<F>(), align_of::<F>());
         Self {
@@ -111,32 +116,32 @@ impl Part {
 /// In a `repr(u8)` enum, each variant is a `repr(C)` struct of the tag and the fields.
 const TAG_BYTES: usize = 1;
 
-fn place_all(parts: impl IntoIterator<Item = Part>, mut end: usize) -> Vec<Field> {
+fn place_all(parts: impl IntoIterator<Item = UnplacedField>, mut end: usize) -> Vec<Field> {
     parts.into_iter().map(|part| part.place(&mut end)).collect()
 }
 
 impl Shape {
     /// A `repr(C)` struct, as rkyv derives it.
-    pub fn of_struct(parts: impl IntoIterator<Item = Part>) -> Self {
-        Self(Kind::Struct(place_all(parts, 0)))
+    pub fn of_struct(parts: impl IntoIterator<Item = UnplacedField>) -> Self {
+        Self(ShapeKind::Struct(place_all(parts, 0)))
     }
 
     /// A `repr(u8)` enum, as rkyv derives it, from the name, tag and fields of each variant.
-    pub fn of_enum(variants: impl IntoIterator<Item = (&'static str, u8, Vec<Part>)>) -> Self {
+    pub fn of_enum(variants: impl IntoIterator<Item = (&'static str, u8, Vec<UnplacedField>)>) -> Self {
         let variants = variants.into_iter().map(|(name, tag, parts)| Variant {
             name: name.to_owned(),
             tag,
             fields: place_all(parts, TAG_BYTES),
         });
-        Self(Kind::Enum(variants.collect()))
+        Self(ShapeKind::Enum(variants.collect()))
     }
 
-    pub(crate) fn option(some: Part) -> Self {
-        Self(Kind::Option(some.place(&mut { TAG_BYTES })))
+    pub(crate) fn option(some: UnplacedField) -> Self {
+        Self(ShapeKind::Option(some.place(&mut { TAG_BYTES })))
     }
 
     pub(crate) fn opaque(name: &str, parts: impl Into<Vec<TypeIndex>>) -> Self {
         let (name, parts) = (name.to_owned(), parts.into());
-        Self(Kind::Opaque { name, parts })
+        Self(ShapeKind::Opaque { name, parts })
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     difference,
     id::LayoutId,
     json::{self, JsonError},
-    shape::{Field, Format, Kind, Schema, TypeIndex},
+    shape::{Field, Format, Schema, ShapeKind, TypeIndex},
 };
 
 /// The compacted topic of descriptions, which has one partition. A record's key is the displayed
@@ -159,17 +159,24 @@ fn check(schema: &Schema) -> Result<(), &'static str> {
     }
     name(&schema.name).and(index(&schema.root))?;
     schema.types.iter().try_for_each(|of| match &of.kind {
-        Kind::Unsigned | Kind::Signed if ![1, 2, 4, 8, 16].contains(&of.size) => Err("an integer has an odd size"),
-        Kind::Float if ![4, 8].contains(&of.size) => Err("a float has an odd size"),
-        Kind::Unit | Kind::Bool | Kind::Char | Kind::Unsigned | Kind::Signed | Kind::Float => Ok(()),
-        Kind::Uuid | Kind::String | Kind::BoxedStr => Ok(()),
-        Kind::Pointer(item) | Kind::List(item) | Kind::Array { item, .. } => index(item),
-        Kind::Option(some) => fields(std::slice::from_ref(some)),
-        Kind::Struct(all) => fields(all),
-        Kind::Enum(variants) if variants.len() > 256 => Err("an enum has more than 256 variants"),
-        Kind::Enum(variants) => variants
+        ShapeKind::Unsigned | ShapeKind::Signed if ![1, 2, 4, 8, 16].contains(&of.size) => {
+            Err("an integer has an odd size")
+        }
+        ShapeKind::Float if ![4, 8].contains(&of.size) => Err("a float has an odd size"),
+        ShapeKind::Unit
+        | ShapeKind::Bool
+        | ShapeKind::Char
+        | ShapeKind::Unsigned
+        | ShapeKind::Signed
+        | ShapeKind::Float => Ok(()),
+        ShapeKind::Uuid | ShapeKind::String | ShapeKind::BoxedStr => Ok(()),
+        ShapeKind::Pointer(item) | ShapeKind::List(item) | ShapeKind::Array { item, .. } => index(item),
+        ShapeKind::Option(some) => fields(std::slice::from_ref(some)),
+        ShapeKind::Struct(all) => fields(all),
+        ShapeKind::Enum(variants) if variants.len() > 256 => Err("an enum has more than 256 variants"),
+        ShapeKind::Enum(variants) => variants
             .iter()
             .try_for_each(|it| name(&it.name).and(fields(&it.fields))),
-        Kind::Opaque { name: opaque, parts } => name(opaque).and(parts.iter().try_for_each(index)),
+        ShapeKind::Opaque { name: opaque, parts } => name(opaque).and(parts.iter().try_for_each(index)),
     })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use crate::shape::{Field, Kind, Schema, Type, TypeIndex};
+use crate::shape::{Field, Schema, ShapeKind, Type, TypeIndex};
 
 /// Pairs of types that are compared. Only a description that was made to be slow has more.
 const PAIRS_MAX: usize = 20_000;
@@ -48,20 +48,23 @@ fn compare(path: &str, ours: &Type, theirs: &Type, pending: &mut Pending) -> Res
         return Err(format!("{} is {found}, not {expected}", subject(path)));
     }
     match (&ours.kind, &theirs.kind) {
-        (Kind::Pointer(ours), Kind::Pointer(theirs)) => pending.push_back((path.to_owned(), *ours, *theirs)),
-        (Kind::Option(ours), Kind::Option(theirs)) => pending.push_back((path.to_owned(), ours.of, theirs.of)),
-        (Kind::List(ours), Kind::List(theirs)) | (Kind::Array { item: ours, .. }, Kind::Array { item: theirs, .. }) => {
+        (ShapeKind::Pointer(ours), ShapeKind::Pointer(theirs)) => pending.push_back((path.to_owned(), *ours, *theirs)),
+        (ShapeKind::Option(ours), ShapeKind::Option(theirs)) => {
+            pending.push_back((path.to_owned(), ours.of, theirs.of))
+        }
+        (ShapeKind::List(ours), ShapeKind::List(theirs))
+        | (ShapeKind::Array { item: ours, .. }, ShapeKind::Array { item: theirs, .. }) => {
             pending.push_back((format!("{path}[]"), *ours, *theirs));
         }
-        (Kind::Opaque { parts: ours, .. }, Kind::Opaque { parts: theirs, .. }) => {
+        (ShapeKind::Opaque { parts: ours, .. }, ShapeKind::Opaque { parts: theirs, .. }) => {
             pending.extend(
                 ours.iter()
                     .zip(theirs)
                     .map(|(ours, theirs)| (format!("{path}[]"), *ours, *theirs)),
             );
         }
-        (Kind::Struct(ours), Kind::Struct(theirs)) => compare_fields(path, ours, theirs, pending)?,
-        (Kind::Enum(ours), Kind::Enum(theirs)) => {
+        (ShapeKind::Struct(ours), ShapeKind::Struct(theirs)) => compare_fields(path, ours, theirs, pending)?,
+        (ShapeKind::Enum(ours), ShapeKind::Enum(theirs)) => {
             for (ours, theirs) in pair("variant", path, ours, theirs, |variant| &variant.name)? {
                 let path = join(path, &ours.name);
                 if ours.tag != theirs.tag {
@@ -129,22 +132,22 @@ fn subject(path: &str) -> String {
 /// A type without the types in it.
 fn label(of: &Type) -> String {
     let plain = match &of.kind {
-        Kind::Unsigned => return format!("u{}", 8 * of.size),
-        Kind::Signed => return format!("i{}", 8 * of.size),
-        Kind::Float => return format!("f{}", 8 * of.size),
-        Kind::Array { len, .. } => return format!("an array of {len}"),
-        Kind::Opaque { name, .. } => return format!("<{name}>"),
-        Kind::Unit => "()",
-        Kind::Bool => "bool",
-        Kind::Char => "char",
-        Kind::Uuid => "a Uuid",
-        Kind::String => "a String",
-        Kind::BoxedStr => "a Box<str>",
-        Kind::Pointer(_) => "a Box",
-        Kind::List(_) => "a Vec",
-        Kind::Option(_) => "an Option",
-        Kind::Struct(_) => "a struct",
-        Kind::Enum(_) => "an enum",
+        ShapeKind::Unsigned => return format!("u{}", 8 * of.size),
+        ShapeKind::Signed => return format!("i{}", 8 * of.size),
+        ShapeKind::Float => return format!("f{}", 8 * of.size),
+        ShapeKind::Array { len, .. } => return format!("an array of {len}"),
+        ShapeKind::Opaque { name, .. } => return format!("<{name}>"),
+        ShapeKind::Unit => "()",
+        ShapeKind::Bool => "bool",
+        ShapeKind::Char => "char",
+        ShapeKind::Uuid => "a Uuid",
+        ShapeKind::String => "a String",
+        ShapeKind::BoxedStr => "a Box<str>",
+        ShapeKind::Pointer(_) => "a Box",
+        ShapeKind::List(_) => "a Vec",
+        ShapeKind::Option(_) => "an Option",
+        ShapeKind::Struct(_) => "a struct",
+        ShapeKind::Enum(_) => "an enum",
     };
     plain.to_owned()
 }

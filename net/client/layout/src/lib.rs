@@ -19,7 +19,7 @@ mod opaque;
 mod shape;
 mod standard;
 
-pub use describe::{Layout, Part, Types};
+pub use describe::{Layout, Types, UnplacedField};
 pub use description::{DESCRIPTION_BYTES_MAX, Description, DescriptionError, TOPIC};
 pub use id::{FINGERPRINT_HEADER, HEADER, LayoutId};
 pub use json::JsonError;

@@ -1,7 +1,7 @@
 //! The opaque types whose contents can be shown. Their descriptions are a stored format, so they are
 //! told by their names, parts and sizes.
 
-use crate::shape::{Format, Kind, Type, TypeIndex};
+use crate::shape::{Format, ShapeKind, Type, TypeIndex};
 
 /// The keys and values of a map. A set has no values.
 #[derive(Clone, Copy)]
@@ -28,7 +28,7 @@ pub(crate) enum Address {
 impl Known {
     /// `None` for a field with `#[value(opaque)]`, and for a type that is not opaque.
     pub(crate) fn of(of: &Type, format: Format) -> Option<Self> {
-        let Kind::Opaque { name, parts } = &of.kind else {
+        let ShapeKind::Opaque { name, parts } = &of.kind else {
             return None;
         };
         let (word, entries) = (format.pointer_bytes, |key, value| Entries { key, value });

@@ -28,16 +28,16 @@ pub(crate) struct Format {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Type {
     pub(crate) size: usize,
-    pub(crate) kind: Kind,
+    pub(crate) kind: ShapeKind,
 }
 
 /// What the bytes of an archived type mean.
 #[derive(Debug)]
-pub struct Shape(pub(crate) Kind);
+pub struct Shape(pub(crate) ShapeKind);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Kind {
+pub(crate) enum ShapeKind {
     Unit,
     Bool,
     Char,

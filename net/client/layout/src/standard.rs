@@ -25,7 +25,7 @@ use rkyv::{
 
 use crate::{
     describe::{Layout, Types},
-    shape::{Kind, Shape},
+    shape::{Shape, ShapeKind},
 };
 
 /// Implements [`Layout`] for each line: `[generics] types => shape;`.
@@ -43,24 +43,24 @@ macro_rules! layouts {
 }
 
 layouts! { types;
-    [] () => Shape(Kind::Unit);
-    [T: ?Sized + 'static] PhantomData<T> => Shape(Kind::Unit);
-    [] bool => Shape(Kind::Bool);
-    [] ArchivedChar => Shape(Kind::Char);
+    [] () => Shape(ShapeKind::Unit);
+    [T: ?Sized + 'static] PhantomData<T> => Shape(ShapeKind::Unit);
+    [] bool => Shape(ShapeKind::Bool);
+    [] ArchivedChar => Shape(ShapeKind::Char);
     [] u8, ArchivedU16, ArchivedU32, ArchivedU64, ArchivedU128, NonZeroU8, ArchivedNonZeroU16, ArchivedNonZeroU32,
-        ArchivedNonZeroU64, ArchivedNonZeroU128 => Shape(Kind::Unsigned);
+        ArchivedNonZeroU64, ArchivedNonZeroU128 => Shape(ShapeKind::Unsigned);
     [] i8, ArchivedI16, ArchivedI32, ArchivedI64, ArchivedI128, NonZeroI8, ArchivedNonZeroI16, ArchivedNonZeroI32,
-        ArchivedNonZeroI64, ArchivedNonZeroI128 => Shape(Kind::Signed);
-    [] ArchivedF32, ArchivedF64 => Shape(Kind::Float);
-    [] uuid::Uuid => Shape(Kind::Uuid);
-    [] ArchivedString => Shape(Kind::String);
-    [] ArchivedBox<str> => Shape(Kind::BoxedStr);
-    [F: 'static] ArchivedRc<str, F> => Shape(Kind::BoxedStr);
-    [T: Layout] ArchivedBox<T> => Shape(Kind::Pointer(types.add::<T>()));
-    [T: Layout, F: 'static] ArchivedRc<T, F> => Shape(Kind::Pointer(types.add::<T>()));
-    [T: Layout] ArchivedVec<T>, ArchivedBox<[T]> => Shape(Kind::List(types.add::<T>()));
-    [T: Layout, F: 'static] ArchivedRc<[T], F> => Shape(Kind::List(types.add::<T>()));
-    [T: Layout, const N: usize] [T; N] => Shape(Kind::Array { item: types.add::<T>(), len: N });
+        ArchivedNonZeroI64, ArchivedNonZeroI128 => Shape(ShapeKind::Signed);
+    [] ArchivedF32, ArchivedF64 => Shape(ShapeKind::Float);
+    [] uuid::Uuid => Shape(ShapeKind::Uuid);
+    [] ArchivedString => Shape(ShapeKind::String);
+    [] ArchivedBox<str> => Shape(ShapeKind::BoxedStr);
+    [F: 'static] ArchivedRc<str, F> => Shape(ShapeKind::BoxedStr);
+    [T: Layout] ArchivedBox<T> => Shape(ShapeKind::Pointer(types.add::<T>()));
+    [T: Layout, F: 'static] ArchivedRc<T, F> => Shape(ShapeKind::Pointer(types.add::<T>()));
+    [T: Layout] ArchivedVec<T>, ArchivedBox<[T]> => Shape(ShapeKind::List(types.add::<T>()));
+    [T: Layout, F: 'static] ArchivedRc<[T], F> => Shape(ShapeKind::List(types.add::<T>()));
+    [T: Layout, const N: usize] [T; N] => Shape(ShapeKind::Array { item: types.add::<T>(), len: N });
     [T: Layout] ArchivedOption<T> => Shape::option(types.part::<T>("0"));
     [T: Layout, E: Layout] ArchivedResult<T, E> =>
         Shape::of_enum([("Ok", 0, vec![types.part::<T>("0")]), ("Err", 1, vec![types.part::<E>("0")])]);

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 pub use self::operations::{NewTopic, OffsetSpec, Setting};
 use self::{
     machine::AdminMachine,
-    operations::{Change, DescribeTopic, ListOffsets, Resource, Settings},
+    operations::{AdminChange, DescribeTopic, ListOffsets, Resource, Settings},
 };
-pub use crate::network::{Partition, Topic};
+pub use crate::network::{KnownTopic, PartitionPlace};
 use crate::{
     calls::{ListTopics, Operation, Outcome},
     config::Config,
@@ -105,27 +105,27 @@ methods! {
     ///
     /// # Errors
     /// [`Error::Broker`], for example with `TopicAlreadyExists` or `InvalidConfig`.
-    fn create_topic(topic: &NewTopic) -> () = Change::create(topic);
+    fn create_topic(topic: &NewTopic) -> () = AdminChange::create(topic);
 
     /// Deletes a topic with all its records.
     ///
     /// # Errors
     /// [`Error::UnknownTopic`] if the topic does not exist; [`Error::Broker`] if the broker
     /// refuses.
-    fn delete_topic(name: &str) -> () = Change::delete(name);
+    fn delete_topic(name: &str) -> () = AdminChange::delete(name);
 
     /// Raises a topic's number of partitions to `total`, and waits until they have leaders.
     ///
     /// # Errors
     /// [`Error::UnknownTopic`]; [`Error::Broker`] with `InvalidPartitions` if it has as many already.
-    fn add_partitions(name: &str, total: i32) -> () = Change::add_partitions(name, total);
+    fn add_partitions(name: &str, total: i32) -> () = AdminChange::add_partitions(name, total);
 
     /// Changes some of a topic's settings; `None` restores the default. Other brokers apply the
     /// change a moment later.
     ///
     /// # Errors
     /// [`Error::UnknownTopic`]; [`Error::Broker`] with `InvalidConfig`, and then nothing is changed.
-    fn set_topic_settings(name: &str, settings: &[(&str, Option<&str>)]) -> () = Change::settings(Resource::Topic, name, settings);
+    fn set_topic_settings(name: &str, settings: &[(&str, Option<&str>)]) -> () = AdminChange::settings(Resource::Topic, name, settings);
 
     /// Changes some of a group's settings, such as `share.auto.offset.reset`; `None` restores the
     /// default. The group need not exist yet. Other brokers apply the change a moment later.
@@ -133,7 +133,7 @@ methods! {
     /// # Errors
     /// [`Error::Broker`] with `InvalidConfig`, and then nothing is changed.
     fn set_group_settings(group: &str, settings: &[(&str, Option<&str>)]) -> () =
-        Change::settings(Resource::Group, group, settings);
+        AdminChange::settings(Resource::Group, group, settings);
 
     /// The names of the topics that this client may describe, sorted, without internal ones.
     ///
@@ -146,7 +146,7 @@ methods! {
     /// # Errors
     /// [`Error::UnknownTopic`] if the topic does not exist; [`Error::Broker`] if the broker
     /// refuses.
-    fn describe_topic(name: &str) -> Topic = DescribeTopic(name.to_owned());
+    fn describe_topic(name: &str) -> KnownTopic = DescribeTopic(name.to_owned());
 
     /// All settings of a topic by name, including the defaults.
     ///

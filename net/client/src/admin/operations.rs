@@ -19,7 +19,7 @@ use millrace_wire::kafka::{
 use crate::{
     calls::{Operation, ask_metadata, send},
     error::Error,
-    network::{Lane, Network, RequestId, Response, Route, Topic, metadata_request},
+    network::{KnownTopic, Lane, Network, RequestId, Response, Route, metadata_request},
 };
 
 /// Kafka's numbers for the operations of IncrementalAlterConfigs.
@@ -131,16 +131,16 @@ fn only<T>(response: &Response, mut results: Vec<T>) -> Result<T, Error> {
     only.ok_or_else(|| response.invalid(format_args!("it has {count} results for one topic")))
 }
 
-fn read_topic(network: &mut Network, response: &Response) -> Result<Topic, Error> {
+fn read_topic(network: &mut Network, response: &Response) -> Result<KnownTopic, Error> {
     let metadata = response.decode::<MetadataRequest>()?;
     network.throttle(response.route(), metadata.throttle_time_ms);
-    Topic::read(only(response, metadata.topics)?)
+    KnownTopic::read(only(response, metadata.topics)?)
 }
 
 pub(super) struct DescribeTopic(pub(super) String);
 
 impl Operation for DescribeTopic {
-    type Output = Topic;
+    type Output = KnownTopic;
 
     fn name(&self) -> &'static str {
         "describe_topic"
@@ -150,7 +150,7 @@ impl Operation for DescribeTopic {
         ask_metadata(network, &metadata_request([&*self.0]))
     }
 
-    fn take(&mut self, network: &mut Network, response: &Response) -> Result<Option<Topic>, Error> {
+    fn take(&mut self, network: &mut Network, response: &Response) -> Result<Option<KnownTopic>, Error> {
         read_topic(network, response).map(Some)
     }
 }
@@ -204,13 +204,13 @@ enum ChangeKind {
 
 /// A change of a topic, or of a group's settings. Once it is made, the call waits until the
 /// metadata shows it, so that the caller's next call sees it too.
-pub(super) struct Change {
+pub(super) struct AdminChange {
     name: ByteString,
     kind: ChangeKind,
     is_made: bool,
 }
 
-impl Change {
+impl AdminChange {
     fn new(name: &str, kind: ChangeKind) -> Self {
         let (name, is_made) = (name.into(), false);
         Self { name, kind, is_made }
@@ -257,7 +257,7 @@ impl Change {
         }
     }
 
-    fn is_shown_by(&self, topic: Result<Topic, Error>) -> bool {
+    fn is_shown_by(&self, topic: Result<KnownTopic, Error>) -> bool {
         match (&self.kind, topic) {
             (ChangeKind::Delete, topic) => topic.is_err(),
             (_, Err(error)) => !error.is_retriable(),
@@ -269,7 +269,7 @@ impl Change {
     }
 }
 
-impl Operation for Change {
+impl Operation for AdminChange {
     type Output = ();
 
     fn name(&self) -> &'static str {
@@ -391,7 +391,7 @@ impl ListOffsets {
         Error::broker(error.code(), format!("topic {}", self.topic), None)
     }
 
-    fn plan(&mut self, topic: &Topic) -> Result<(), Error> {
+    fn plan(&mut self, topic: &KnownTopic) -> Result<(), Error> {
         let timestamp = match self.spec {
             OffsetSpec::Earliest => -2,
             OffsetSpec::Latest | OffsetSpec::LastStable => -1,

@@ -15,7 +15,7 @@ use super::{
     frames::{Frame, Headers},
     position::{Position, TopicPartition},
     record::Record,
-    shared::{Decompressor, Shared},
+    shared::{ConsumerShared, Decompressor},
 };
 use crate::{
     error::{ConsumeError, Error, RefusedRecord},
@@ -28,7 +28,7 @@ use crate::{
 /// It keeps the whole response that it came in alive. It has no records if its offsets hold only
 /// transaction markers or aborted records.
 pub struct Batch<T = Raw> {
-    reader: Reader,
+    reader: BatchReader,
     checks: Checks,
     value: PhantomData<fn() -> T>,
 }
@@ -47,7 +47,7 @@ pub(super) struct Contents {
     pub(super) decompressed_max_bytes: usize,
 }
 
-struct Reader {
+struct BatchReader {
     contents: Contents,
     /// Everything before this offset was lent or skipped.
     next_offset: i64,
@@ -64,12 +64,12 @@ struct Reader {
     fault: Option<String>,
     decompressor: Option<Box<Decompressor>>,
     aligned: Option<AlignedBuffer>,
-    shared: Arc<Shared>,
+    shared: Arc<ConsumerShared>,
 }
 
 impl Batch {
-    pub(super) fn new(contents: Contents, checks: Checks, shared: Arc<Shared>) -> Self {
-        let reader = Reader {
+    pub(super) fn new(contents: Contents, checks: Checks, shared: Arc<ConsumerShared>) -> Self {
+        let reader = BatchReader {
             next_offset: contents.start,
             cut: i64::MAX,
             contents,
@@ -255,7 +255,7 @@ impl<T: Readable> Batch<T> {
     }
 }
 
-impl Reader {
+impl BatchReader {
     /// Opens the next record batch that has something to lend.
     fn open_next(&mut self) -> bool {
         loop {
@@ -324,7 +324,7 @@ impl Reader {
     }
 }
 
-impl Drop for Reader {
+impl Drop for BatchReader {
     fn drop(&mut self) {
         if let Some(buffer) = self.aligned.take() {
             self.shared.aligned.put(buffer.capacity(), buffer);
@@ -347,7 +347,7 @@ impl<T> fmt::Debug for Batch<T> {
     }
 }
 
-fn copy_aligned<'a>(bytes: &[u8], buffer: &'a mut Option<AlignedBuffer>, shared: &Shared) -> &'a AlignedBuffer {
+fn copy_aligned<'a>(bytes: &[u8], buffer: &'a mut Option<AlignedBuffer>, shared: &ConsumerShared) -> &'a AlignedBuffer {
     shared.copied_values.fetch_add(1, Relaxed);
     let buffer = buffer.get_or_insert_with(|| shared.aligned.take());
     buffer.clear();

@@ -9,7 +9,7 @@ use millrace_wire::kafka::messages::{FetchRequest, FetchResponse};
 
 use super::{
     config::{ConsumerConfig, as_ms, as_size},
-    fetch_session::Session,
+    fetch_session::FetchSession,
     partition_lists::{WITH_LAST_EPOCH, fail_all, find, rack},
     reads::{Reads, Wanted, ends_reading},
     subscription::Subscriptions,
@@ -26,7 +26,7 @@ const SETTLING_WAIT: Duration = Duration::from_millis(20);
 
 #[derive(Default)]
 pub(super) struct Fetcher {
-    sources: BTreeMap<Route, Source>,
+    sources: BTreeMap<Route, FetchedBroker>,
     /// The requests in flight that close a session.
     closing: BTreeSet<RequestId>,
     pub(super) responses: u64,
@@ -35,8 +35,8 @@ pub(super) struct Fetcher {
 
 /// A broker that is fetched from.
 #[derive(Default)]
-struct Source {
-    session: Session,
+struct FetchedBroker {
+    session: FetchSession,
     in_flight: Option<RequestId>,
 }
 
@@ -62,7 +62,7 @@ impl Fetcher {
             }
             (self.sources.entry(route).or_default()).send(network, reads, route, wanted, config);
         }
-        let is_unused = |route: &Route, source: &mut Source| {
+        let is_unused = |route: &Route, source: &mut FetchedBroker| {
             source.in_flight.is_none()
                 && (self.subscriptions.serves(*route) || reads.sources().binary_search(route).is_err())
         };
@@ -73,7 +73,7 @@ impl Fetcher {
 
     /// Closes all sessions. One that a request in flight may open is closed by a later call.
     pub(super) fn close(&mut self, network: &mut Network) {
-        let is_known = |_: &Route, source: &mut Source| source.session.is_open() || source.in_flight.is_none();
+        let is_known = |_: &Route, source: &mut FetchedBroker| source.session.is_open() || source.in_flight.is_none();
         for (route, source) in self.sources.extract_if(.., is_known) {
             self.closing.extend(source.close(network, route));
         }
@@ -105,7 +105,7 @@ impl Fetcher {
     }
 }
 
-impl Source {
+impl FetchedBroker {
     fn send(
         &mut self,
         network: &mut Network,

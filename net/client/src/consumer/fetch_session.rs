@@ -22,7 +22,7 @@ const INITIAL_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 
 #[derive(Default)]
-pub(super) struct Session {
+pub(super) struct FetchSession {
     id: i32,
     /// The epoch of the request in flight, or else of the next one.
     epoch: i32,
@@ -37,7 +37,7 @@ pub(super) struct Session {
     turn: usize,
 }
 
-impl Session {
+impl FetchSession {
     /// The partitions and session fields of a request for `wanted`, which is ordered and not empty.
     pub(super) fn request(&mut self, wanted: Vec<Wanted>, version: i16, config: &ConsumerConfig) -> FetchRequest {
         let is_recreated = |new: &Wanted| {

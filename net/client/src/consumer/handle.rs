@@ -17,7 +17,7 @@ use super::{
     machine::{ConsumerMachine, Stats},
     position::{Offsets, Seek, TopicPartition},
     record::Record,
-    stream::Waiting,
+    stream::PendingPoll,
 };
 use crate::{
     arguments::TopicName,
@@ -57,7 +57,7 @@ pub struct Consumer<T = Raw, R: Runtime = Blocking> {
     pub(super) request_timeout: Duration,
     pub(super) lender: Lender<T>,
     pub(super) searches: Searches,
-    pub(super) waiting: Waiting,
+    pub(super) waiting: PendingPoll,
 }
 
 impl<T: Readable> Consumer<T, Blocking> {
@@ -86,7 +86,7 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
             config: consumer,
             request_timeout: config.request_timeout,
             lender,
-            waiting: Waiting::default(),
+            waiting: PendingPoll::default(),
         })
     }
 

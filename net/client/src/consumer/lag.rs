@@ -19,7 +19,7 @@ use crate::{
     calls::{Operation, ask_metadata, send},
     error::Error,
     isolation::Isolation,
-    network::{Lane, Network, RequestId, Response, Route, Topic, metadata_request},
+    network::{KnownTopic, Lane, Network, RequestId, Response, Route, metadata_request},
 };
 
 /// What ListOffsets takes for the end of a log.
@@ -86,7 +86,7 @@ impl ReadLag {
         network.throttle(response.route(), metadata.throttle_time_ms);
         let mut topics = BTreeMap::new();
         for topic in metadata.topics {
-            match Topic::read(topic) {
+            match KnownTopic::read(topic) {
                 Ok(topic) => _ = topics.insert(topic.name, topic.partitions),
                 Err(Error::UnknownTopic { .. }) => {}
                 Err(error) => return Err(error),

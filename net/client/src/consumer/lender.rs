@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use super::{batch::Batch, event::Event, machine::ConsumerMachine, record::Record, shared::Shared};
+use super::{batch::Batch, event::Event, machine::ConsumerMachine, record::Record, shared::ConsumerShared};
 use crate::{
     error::{Error, RefusedRecord},
     typed::Readable,
@@ -17,7 +17,7 @@ pub(super) const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Lender<T> {
     pub(super) batch: Option<Batch<T>>,
-    shared: Arc<Shared>,
+    shared: Arc<ConsumerShared>,
     pub(super) skips_validation: bool,
     /// The offset of the batch's record that was just refused. It does not count as handed out.
     refused: Option<i64>,
@@ -36,7 +36,7 @@ pub(super) enum Unit {
 pub(super) type Exchanged = Result<Option<Event<()>>, Error>;
 
 impl<T: Readable> Lender<T> {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
+    pub(super) fn new(shared: Arc<ConsumerShared>) -> Self {
         Self {
             batch: None,
             shared,

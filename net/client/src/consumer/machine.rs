@@ -13,13 +13,13 @@ use super::{
     config::{ConsumerConfig, GroupProtocol, check_name},
     event::Event,
     fetch::Fetcher,
-    group::{CommitId, Group, GroupMetadata, ReadOffsets, membership::Interest},
+    group::{CommitId, ConsumerGroup, GroupMetadata, ReadOffsets, membership::Interest},
     lag::{Lag, ReadLag},
     lookups::Lookups,
     pattern::{Matches, Pattern},
     position::{Offsets, Seek, TopicPartition},
     reads::Reads,
-    shared::Shared,
+    shared::ConsumerShared,
 };
 use crate::{
     calls::{Calls, Outcome},
@@ -76,7 +76,7 @@ pub struct ConsumerMachine {
     calls: Calls,
     /// The pattern that is subscribed to, unless the coordinator resolves it.
     pattern: Option<Pattern>,
-    group: Option<Group>,
+    group: Option<ConsumerGroup>,
     fatal_reported_at: Option<Instant>,
     is_closing: bool,
 }
@@ -100,7 +100,7 @@ impl ConsumerMachine {
             group: config
                 .group
                 .clone()
-                .map(|group| Group::new(group, config.clone(), &mut network)),
+                .map(|group| ConsumerGroup::new(group, config.clone(), &mut network)),
             fatal_reported_at: None,
             is_closing: false,
             network,
@@ -405,7 +405,7 @@ impl ConsumerMachine {
     /// The outcome of [`Self::close`], once it has finished.
     #[must_use]
     pub fn close_result(&self) -> Option<Result<(), Error>> {
-        let result = self.group.as_ref().map_or(Some(Ok(())), Group::close_result);
+        let result = self.group.as_ref().map_or(Some(Ok(())), ConsumerGroup::close_result);
         result.filter(|_| self.is_closing)
     }
 
@@ -421,7 +421,7 @@ impl ConsumerMachine {
         self.reads.cut_loan_at(offset, pause);
     }
 
-    pub(super) fn shared(&self) -> Arc<Shared> {
+    pub(super) fn shared(&self) -> Arc<ConsumerShared> {
         Arc::clone(&self.reads.shared)
     }
 }
@@ -467,7 +467,7 @@ impl Machine for ConsumerMachine {
     }
 
     fn deadline(&self) -> Option<Instant> {
-        let group = self.group.as_ref().and_then(Group::deadline);
+        let group = self.group.as_ref().and_then(ConsumerGroup::deadline);
         let heartbeat = self.fetcher.subscriptions.deadline().filter(|_| !self.is_closing);
         [group, heartbeat, self.calls.deadline(), self.reads.deadline()]
             .into_iter()

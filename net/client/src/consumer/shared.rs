@@ -17,7 +17,7 @@ const SPARE_BYTES: usize = 8 << 20;
 
 /// The atomics guard no other data, so relaxed ordering is enough for all of them.
 #[derive(Default)]
-pub(super) struct Shared {
+pub(super) struct ConsumerShared {
     /// The offset after the last record that the handle has handed out of the batch it borrows.
     pub(super) handed_out: AtomicI64,
     /// Tells the handle to come back to the machine before it hands out another record.

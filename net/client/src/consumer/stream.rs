@@ -22,7 +22,7 @@ use crate::{
 
 /// What a stream keeps between polls.
 #[derive(Default)]
-pub(super) struct Waiting {
+pub(super) struct PendingPoll {
     /// Names the waker that the driver has.
     key: Option<u64>,
     /// A refused record whose error waits for the description of its layout.
@@ -45,7 +45,7 @@ impl<T: Readable, R: AsyncRuntime> Stream for Consumer<T, R> {
 impl<T: Readable, R: AsyncRuntime> Consumer<T, R> {
     fn poll_owned(&mut self, context: &mut Context<'_>) -> Poll<Result<OwnedRecord<T>, Error>> {
         ready!(self.driver.poll_enter(context))?;
-        let Waiting { key, refused } = &mut self.waiting;
+        let PendingPoll { key, refused } = &mut self.waiting;
         loop {
             if let Some((record, search)) = refused {
                 ready!(

@@ -20,15 +20,15 @@ use crate::{
 /// that hangs cannot pile up threads.
 const ERRANDS_MAX: usize = 256;
 
-pub(super) enum Outcome {
+pub(super) enum ErrandResult {
     Addresses(io::Result<Vec<SocketAddr>>),
     Login(Result<Opening, Error>),
 }
 
 pub(super) struct Errands {
     /// Each running errand holds a clone.
-    sender: Arc<mpsc::Sender<(ConnectionId, Outcome)>>,
-    receiver: mpsc::Receiver<(ConnectionId, Outcome)>,
+    sender: Arc<mpsc::Sender<(ConnectionId, ErrandResult)>>,
+    receiver: mpsc::Receiver<(ConnectionId, ErrandResult)>,
     bell: Arc<Bell>,
 }
 
@@ -41,7 +41,7 @@ impl Errands {
 
     pub(super) fn resolve(&self, connection: ConnectionId, address: String) -> io::Result<()> {
         self.start(connection, move || {
-            Outcome::Addresses(address.to_socket_addrs().map(Iterator::collect))
+            ErrandResult::Addresses(address.to_socket_addrs().map(Iterator::collect))
         })
     }
 
@@ -53,11 +53,11 @@ impl Errands {
     ) -> io::Result<()> {
         self.start(connection, move || {
             let login = security.login().expect("only a log-in asks for a secret");
-            Outcome::Login(login.open(&address))
+            ErrandResult::Login(login.open(&address))
         })
     }
 
-    fn start(&self, connection: ConnectionId, work: impl FnOnce() -> Outcome + Send + 'static) -> io::Result<()> {
+    fn start(&self, connection: ConnectionId, work: impl FnOnce() -> ErrandResult + Send + 'static) -> io::Result<()> {
         if Arc::strong_count(&self.sender) > ERRANDS_MAX {
             return Err(io::Error::other(format!(
                 "{ERRANDS_MAX} name look-ups, token callbacks or requests to a KDC have not returned"
@@ -75,7 +75,7 @@ impl Errands {
             .map(drop)
     }
 
-    pub(super) fn next_outcome(&self) -> Option<(ConnectionId, Outcome)> {
+    pub(super) fn next_outcome(&self) -> Option<(ConnectionId, ErrandResult)> {
         self.receiver.try_recv().ok()
     }
 }

@@ -9,7 +9,7 @@ use std::{
     sync::{Arc, Mutex, Once, PoisonError, Weak},
 };
 
-use super::shared::Shared;
+use super::shared::DriverShared;
 use crate::network::Machine;
 
 // SAFETY: this is the signature of ISO C, and any function without arguments may be registered.
@@ -21,7 +21,7 @@ trait Delivering: Send + Sync {
     fn wait(&self);
 }
 
-impl<M: Machine> Delivering for Shared<M> {
+impl<M: Machine> Delivering for DriverShared<M> {
     fn wait(&self) {
         self.wait_for_delivery();
     }
@@ -31,7 +31,7 @@ impl<M: Machine> Delivering for Shared<M> {
 static ABANDONED: Mutex<Vec<Weak<dyn Delivering>>> = Mutex::new(Vec::new());
 
 /// Makes the end of the process wait for an abandoned machine.
-pub(super) fn wait_for<M: Machine>(shared: &Arc<Shared<M>>) {
+pub(super) fn wait_for<M: Machine>(shared: &Arc<DriverShared<M>>) {
     static REGISTRATION: Once = Once::new();
     REGISTRATION.call_once(|| assert_eq!(atexit(wait_for_all), 0, "no memory for a handler of exit"));
     let mut abandoned = ABANDONED.lock().unwrap_or_else(PoisonError::into_inner);

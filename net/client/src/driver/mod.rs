@@ -48,7 +48,7 @@ pub use self::runtime::Tokio;
 pub use self::runtime::{AsyncRuntime, Blocking, Runtime};
 use self::{
     poller::NO_EVENTS,
-    shared::{Shared, State, Waiter},
+    shared::{DrivenMachine, DriverShared, Waiter},
 };
 use crate::{
     config::{Config, Transport},
@@ -73,7 +73,7 @@ pub struct Driver<M: Machine, R: Runtime> {
 
 /// The application's share of the machine.
 struct Handle<M: Machine> {
-    shared: Arc<Shared<M>>,
+    shared: Arc<DriverShared<M>>,
     spin: Duration,
     is_blocking: bool,
 }
@@ -110,7 +110,7 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
         let machine = build(network)?;
         let spin = if R::IS_BLOCKING { config.spin } else { Duration::ZERO };
         let start = || {
-            let shared = Arc::new(Shared::new(machine, now, R::IS_BLOCKING, !spin.is_zero())?);
+            let shared = Arc::new(DriverShared::new(machine, now, R::IS_BLOCKING, !spin.is_zero())?);
             R::spawn_keeper(Arc::clone(&shared)).map(|()| shared)
         };
         let shared = start().map_err(|error| Error::Runtime {
@@ -171,7 +171,7 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
     }
 
     /// Ends a call.
-    fn leave(&self, state: &mut State<M>, now: Instant) {
+    fn leave(&self, state: &mut DrivenMachine<M>, now: Instant) {
         let shared = &*self.handle.shared;
         // A caller that neither spins nor waits may stay away for long, so the keeper keeps watching.
         let is_held_up = state.machine.is_held_up();
@@ -339,7 +339,7 @@ impl<M: Machine, R: AsyncRuntime> Driver<M, R> {
 
 /// Removes the waker of a future that is dropped while it waits.
 struct Registration<'a, M: Machine> {
-    shared: &'a Shared<M>,
+    shared: &'a DriverShared<M>,
     key: Option<u64>,
 }
 

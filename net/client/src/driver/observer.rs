@@ -2,11 +2,11 @@
 
 use std::{sync::Weak, time::Instant};
 
-use super::shared::Shared;
+use super::shared::DriverShared;
 use crate::{config::Config, network::Machine};
 
 /// For other threads that read a machine's counters, or finish something that its callers wait for.
-pub(crate) struct Observer<M>(pub(super) Weak<Shared<M>>);
+pub(crate) struct Observer<M>(pub(super) Weak<DriverShared<M>>);
 
 impl<M> Clone for Observer<M> {
     fn clone(&self) -> Self {

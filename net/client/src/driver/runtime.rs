@@ -7,7 +7,7 @@ use std::{
     thread,
 };
 
-use super::shared::{Kept, Shared};
+use super::shared::{DriverShared, Kept};
 use crate::network::Machine;
 
 #[cfg(all(feature = "glommio", millrace_portable))]
@@ -23,7 +23,7 @@ pub trait AsyncRuntime: Runtime {}
 pub(super) trait Spawn {
     const IS_BLOCKING: bool;
 
-    fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()>;
+    fn spawn_keeper<M: Machine>(shared: Arc<DriverShared<M>>) -> io::Result<()>;
 
     /// Makes a task yield if it has used up its turn, although what it asks for is ready.
     #[inline]
@@ -42,13 +42,13 @@ impl Runtime for Blocking {}
 impl Spawn for Blocking {
     const IS_BLOCKING: bool = true;
 
-    fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()> {
+    fn spawn_keeper<M: Machine>(shared: Arc<DriverShared<M>>) -> io::Result<()> {
         keep_on_thread(shared, || {})
     }
 }
 
 /// Starts a thread that runs the keeper, and calls `ended` after its last round.
-fn keep_on_thread<M: Machine>(shared: Arc<Shared<M>>, ended: impl FnOnce() + Send + 'static) -> io::Result<()> {
+fn keep_on_thread<M: Machine>(shared: Arc<DriverShared<M>>, ended: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let keeper = move || {
         while !matches!(shared.keep(), Kept::Finished) {
             #[cfg(not(millrace_portable))]
@@ -78,7 +78,7 @@ pub struct Tokio;
 mod on_tokio {
     use std::pin::pin;
 
-    use super::{Arc, AsyncRuntime, Context, Machine, Poll, Runtime, Shared, Spawn, Tokio, io};
+    use super::{Arc, AsyncRuntime, Context, DriverShared, Machine, Poll, Runtime, Spawn, Tokio, io};
 
     impl Runtime for Tokio {}
     impl AsyncRuntime for Tokio {}
@@ -87,7 +87,7 @@ mod on_tokio {
         const IS_BLOCKING: bool = false;
 
         #[cfg(not(millrace_portable))]
-        fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()> {
+        fn spawn_keeper<M: Machine>(shared: Arc<DriverShared<M>>) -> io::Result<()> {
             use std::os::fd::AsFd;
 
             use tokio::io::{Interest, unix::AsyncFd};
@@ -117,11 +117,11 @@ mod on_tokio {
         }
 
         #[cfg(millrace_portable)]
-        fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()> {
+        fn spawn_keeper<M: Machine>(shared: Arc<DriverShared<M>>) -> io::Result<()> {
             use std::sync::{Weak, atomic::Ordering::Relaxed};
 
             /// A task holds it only to learn when the runtime shuts down.
-            struct Witness<M>(Weak<Shared<M>>);
+            struct Witness<M>(Weak<DriverShared<M>>);
 
             impl<M> Drop for Witness<M> {
                 fn drop(&mut self) {
@@ -166,7 +166,7 @@ mod on_glommio {
     use futures_lite::AsyncReadExt;
     use glommio::net::UnixStream;
 
-    use super::{Arc, AsyncRuntime, Glommio, Kept, Machine, Runtime, Shared, Spawn, io};
+    use super::{Arc, AsyncRuntime, DriverShared, Glommio, Kept, Machine, Runtime, Spawn, io};
     use crate::driver::standby::Task;
 
     /// The keeper polls at this interval while the process has no descriptor to spare.
@@ -178,7 +178,7 @@ mod on_glommio {
     impl Spawn for Glommio {
         const IS_BLOCKING: bool = false;
 
-        fn spawn_keeper<M: Machine>(shared: Arc<Shared<M>>) -> io::Result<()> {
+        fn spawn_keeper<M: Machine>(shared: Arc<DriverShared<M>>) -> io::Result<()> {
             // Outside an executor this panics, before a standby is started that nothing would end.
             glommio::executor().current_task_queue();
             let task = Task::with_standby(shared)?;

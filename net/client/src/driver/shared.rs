@@ -28,8 +28,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_millis(1);
 const CHECKS_MAX: usize = 3;
 
 /// What the handles and the keeper share.
-pub(super) struct Shared<M> {
-    state: Mutex<State<M>>,
+pub(super) struct DriverShared<M> {
+    state: Mutex<DrivenMachine<M>>,
     /// Blocking callers wait here while another one sleeps on the sockets.
     pub(super) followers: Condvar,
     /// The sockets, the timer and the bell.
@@ -54,7 +54,7 @@ pub(super) struct Waiter {
     pub(super) deadline: Option<Instant>,
 }
 
-pub(super) struct State<M> {
+pub(super) struct DrivenMachine<M> {
     pub(super) machine: M,
     sockets: Sockets,
     /// The machine's next timer, as of the last step.
@@ -79,7 +79,7 @@ pub(super) struct State<M> {
     is_finished: bool,
 }
 
-impl<M: Machine> Shared<M> {
+impl<M: Machine> DriverShared<M> {
     #[cfg_attr(millrace_portable, expect(unused_variables))]
     pub(super) fn new(machine: M, now: Instant, is_blocking: bool, is_spinning: bool) -> io::Result<Self> {
         let (poller, bell) = (Arc::new(Poller::new()?), Arc::new(Bell::new()?));
@@ -87,7 +87,7 @@ impl<M: Machine> Shared<M> {
         poller.add(&*bell, BELL, EventFlags::IN)?;
         // The keeper takes the first step.
         bell.ring();
-        let state = State {
+        let state = DrivenMachine {
             machine,
             sockets: Sockets::new(Arc::clone(&poller), Arc::clone(&bell)),
             next_step: None,
@@ -120,7 +120,7 @@ impl<M: Machine> Shared<M> {
     }
 
     /// A panic in the application's code under the lock, such as a serializer's, fails only that call.
-    pub(super) fn lock(&self) -> MutexGuard<'_, State<M>> {
+    pub(super) fn lock(&self) -> MutexGuard<'_, DrivenMachine<M>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -136,13 +136,13 @@ impl<M: Machine> Shared<M> {
         // The limit matters only without a keeper: after its panic, or in the child of a fork.
         let limit = state.machine.network().config().request_timeout.saturating_mul(2);
         state.follower_count += 1;
-        let is_owed = |state: &mut State<M>| !state.is_finished && state.machine.owes_delivery();
+        let is_owed = |state: &mut DrivenMachine<M>| !state.is_finished && state.machine.owes_delivery();
         drop(self.followers.wait_timeout_while(state, limit, is_owed));
     }
 
     /// Steps the machine and writes until neither has an effect on the other. Returns whether the
     /// machine reported news.
-    pub(super) fn turn(&self, state: &mut State<M>, now: Instant) -> bool {
+    pub(super) fn turn(&self, state: &mut DrivenMachine<M>, now: Instant) -> bool {
         state.has_event |= state.next_step.is_some_and(|due| due <= now);
         let mut has_news = false;
         loop {
@@ -161,7 +161,7 @@ impl<M: Machine> Shared<M> {
     /// Checks a caller's condition, which may also start work, and takes a turn.
     pub(super) fn check<T>(
         &self,
-        state: &mut State<M>,
+        state: &mut DrivenMachine<M>,
         now: Instant,
         condition: &mut impl FnMut(&mut M, Instant) -> Option<T>,
     ) -> Option<T> {
@@ -177,7 +177,7 @@ impl<M: Machine> Shared<M> {
     }
 
     /// Reads what has arrived, without sleeping. Returns whether there was anything.
-    pub(super) fn read(&self, state: &mut State<M>, now: Instant) -> bool {
+    pub(super) fn read(&self, state: &mut DrivenMachine<M>, now: Instant) -> bool {
         if state.has_sleeper {
             return false;
         }
@@ -194,7 +194,7 @@ impl<M: Machine> Shared<M> {
     }
 
     /// Handles epoll's events, and reads the links in memory. Returns whether there was anything.
-    pub(super) fn handle(&self, state: &mut State<M>, now: Instant, events: &[Event]) -> bool {
+    pub(super) fn handle(&self, state: &mut DrivenMachine<M>, now: Instant, events: &[Event]) -> bool {
         let network = state.machine.network();
         network.set_time(now);
         let mut is_told = false;
@@ -219,7 +219,7 @@ impl<M: Machine> Shared<M> {
 
     /// Ends a round, before the lock is released: wakes the callers that wait, and makes sure that
     /// whoever sleeps on the sockets wakes for the next timer.
-    pub(super) fn settle(&self, state: &mut State<M>, now: Instant) {
+    pub(super) fn settle(&self, state: &mut DrivenMachine<M>, now: Instant) {
         let has_news = state.has_news && state.has_event;
         (state.has_news, state.has_event) = (false, false);
         if has_news && state.follower_count > 0 {
@@ -240,7 +240,12 @@ impl<M: Machine> Shared<M> {
     }
 
     /// Sets the timer for `deadline` or the next step. False means that a link has work.
-    pub(super) fn prepare_to_sleep(&self, state: &mut State<M>, now: Instant, deadline: Option<Instant>) -> bool {
+    pub(super) fn prepare_to_sleep(
+        &self,
+        state: &mut DrivenMachine<M>,
+        now: Instant,
+        deadline: Option<Instant>,
+    ) -> bool {
         // A timer that is too early stays: one idle wake-up is cheaper than a system call per request.
         let wanted = deadline.into_iter().chain(state.next_step).min();
         if let Some(wanted) = wanted.filter(|wanted| state.timer_expiry.is_none_or(|expiry| *wanted < expiry)) {
@@ -252,7 +257,7 @@ impl<M: Machine> Shared<M> {
 
     /// Notes that a blocking caller does the I/O, so that the keeper stays out of its way.
     #[cfg_attr(millrace_portable, expect(unused_variables))]
-    pub(super) fn relieve_keeper(&self, state: &mut State<M>, now: Instant, is_held_up: bool) {
+    pub(super) fn relieve_keeper(&self, state: &mut DrivenMachine<M>, now: Instant, is_held_up: bool) {
         #[cfg(not(millrace_portable))]
         if let Some(relief) = &self.relief {
             relief.extend(&self.poller, &mut state.relieved_until, now, is_held_up);

@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::{
-    errands::{Errands, Outcome},
+    errands::{ErrandResult, Errands},
     link::{Link, SLICES_MAX, Socket, no_address},
     local::{Unproven, Verified},
     poller::{Bell, EventFlags, Poller},
@@ -172,10 +172,10 @@ impl Sockets {
         while let Some((id, outcome)) = self.errands.next_outcome() {
             has_any = true;
             match (outcome, self.dials.iter_mut().find(|dial| dial.id == id)) {
-                (Outcome::Login(opening), _) => network.open_login(id, opening),
-                (Outcome::Addresses(_), None) => {}
-                (Outcome::Addresses(Err(error)), Some(_)) => network.failed(id, error),
-                (Outcome::Addresses(Ok(mut addresses)), Some(dial)) => {
+                (ErrandResult::Login(opening), _) => network.open_login(id, opening),
+                (ErrandResult::Addresses(_), None) => {}
+                (ErrandResult::Addresses(Err(error)), Some(_)) => network.failed(id, error),
+                (ErrandResult::Addresses(Ok(mut addresses)), Some(dial)) => {
                     let first = self.abandoned_dials.checked_rem(addresses.len()).unwrap_or(0);
                     addresses.rotate_left(first);
                     dial.untried = addresses;

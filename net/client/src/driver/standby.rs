@@ -16,7 +16,7 @@ use rustix::{
     time::Timespec,
 };
 
-use super::shared::{Kept, Shared};
+use super::shared::{DriverShared, Kept};
 use crate::network::Machine;
 
 /// How long an event is left to the keeper's task. The standby of a busy client wakes this often.
@@ -26,11 +26,11 @@ const GRACE: Duration = Duration::from_millis(10);
 const WATCH_MAX: Timespec = Timespec { tv_sec: 1, tv_nsec: 0 };
 
 /// The keeper task's share of a machine. Dropping it early means that the runtime is gone.
-pub(super) struct Task<M: Machine>(pub(super) Arc<Shared<M>>);
+pub(super) struct Task<M: Machine>(pub(super) Arc<DriverShared<M>>);
 
 impl<M: Machine> Task<M> {
     /// Starts the standby of the task that will own the result.
-    pub(super) fn with_standby(shared: Arc<Shared<M>>) -> io::Result<Self> {
+    pub(super) fn with_standby(shared: Arc<DriverShared<M>>) -> io::Result<Self> {
         let task = Self(Arc::clone(&shared));
         let standby = thread::Builder::new().name("millrace-standby".into());
         standby.spawn(move || stand_by(&shared)).map(|_| task)
@@ -49,7 +49,7 @@ impl<M: Machine> Drop for Task<M> {
     }
 }
 
-fn stand_by<M: Machine>(shared: &Shared<M>) {
+fn stand_by<M: Machine>(shared: &DriverShared<M>) {
     loop {
         // A failure is a signal or a shortage of memory, and the round below is harmless then.
         let ready = poll(&mut [PollFd::new(&*shared.poller, PollFlags::IN)], Some(&WATCH_MAX));

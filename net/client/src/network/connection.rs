@@ -66,7 +66,7 @@ struct Pending {
     silence_max: Option<Duration>,
 }
 
-pub(super) struct Connection {
+pub(super) struct BrokerConnection {
     pub(super) id: ConnectionId,
     pub(super) route: Route,
     pub(super) address: Arc<str>,
@@ -88,7 +88,7 @@ pub(super) struct Connection {
     unwritten: VecDeque<(u64, Pending)>,
 }
 
-impl Connection {
+impl BrokerConnection {
     pub(super) fn new(id: ConnectionId, route: Route, address: &str, deadline: Instant) -> Self {
         Self {
             id,

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::{
     Network,
-    connection::{Connection, Owner, Phase},
+    connection::{BrokerConnection, Owner, Phase},
     handshake::{Admission, Handshake},
     route::{Action, ConnectionId, Response},
 };
@@ -28,7 +28,11 @@ impl Network {
         for index in 0..self.slots.len() {
             self.expire(index);
             let slot = &self.slots[index];
-            if let Some(next) = slot.connection.as_ref().map_or(slot.retry_at, Connection::deadline) {
+            if let Some(next) = slot
+                .connection
+                .as_ref()
+                .map_or(slot.retry_at, BrokerConnection::deadline)
+            {
                 self.wake_at(next);
             }
         }
@@ -212,7 +216,11 @@ impl Network {
         if let Some(open) = &mut self.slots[index].connection {
             open.outbox.advance(bytes);
         }
-        while let Some((owner, response)) = self.slots[index].connection.as_mut().and_then(Connection::next_written) {
+        while let Some((owner, response)) = self.slots[index]
+            .connection
+            .as_mut()
+            .and_then(BrokerConnection::next_written)
+        {
             self.deliver(index, owner, response);
         }
     }
@@ -220,7 +228,7 @@ impl Network {
     /// Whether a response is due on a connection.
     #[must_use]
     pub fn expects_bytes(&self, connection: ConnectionId) -> bool {
-        self.by_id(connection).is_some_and(Connection::expects_bytes)
+        self.by_id(connection).is_some_and(BrokerConnection::expects_bytes)
     }
 
     /// Takes received bytes by copying them.
@@ -268,7 +276,7 @@ impl Network {
         (self.slots.iter()).position(|slot| slot.connection.as_ref().is_some_and(|open| open.id == id))
     }
 
-    fn by_id(&self, id: ConnectionId) -> Option<&Connection> {
+    fn by_id(&self, id: ConnectionId) -> Option<&BrokerConnection> {
         self.slots[self.index_of(id)?].connection.as_ref()
     }
 }

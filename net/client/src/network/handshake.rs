@@ -18,7 +18,7 @@ use millrace_wire::kafka::{
 use uuid::Uuid;
 
 use super::{
-    connection::{Connection, Owner, Phase, WAIT_MAX},
+    connection::{BrokerConnection, Owner, Phase, WAIT_MAX},
     local::LocalOffer,
     route::{Action, Expect, Lane, Response},
 };
@@ -63,7 +63,7 @@ impl From<Error> for HandshakeError {
 
 /// The handshake of one connection, for the duration of one event.
 pub(super) struct Handshake<'a> {
-    pub(super) connection: &'a mut Connection,
+    pub(super) connection: &'a mut BrokerConnection,
     pub(super) config: &'a Config,
     pub(super) actions: &'a mut VecDeque<Action>,
     pub(super) now: Instant,

@@ -10,7 +10,7 @@ use millrace_wire::kafka::{
 use super::{
     Network,
     connection::Owner,
-    metadata::{self, Broker, Topic},
+    metadata::{self, Broker, KnownTopic},
     route::{Expect, Lane, RequestId, Response, Route},
 };
 use crate::{config::Transport, error::Error};
@@ -109,7 +109,7 @@ impl Network {
     /// A wanted topic; `None` until the first response. While its error is retriable or a partition
     /// has no leader, it is refreshed with backoff.
     #[must_use]
-    pub fn topic(&self, name: &str) -> Option<Result<&Topic, &Error>> {
+    pub fn topic(&self, name: &str) -> Option<Result<&KnownTopic, &Error>> {
         self.metadata.topics.get(name)?.as_ref().map(Result::as_ref)
     }
 

@@ -34,7 +34,7 @@ pub struct Broker {
 /// A topic and its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Topic {
+pub struct KnownTopic {
     /// Its name.
     pub name: ByteString,
     /// Changes when the topic is deleted and created again. Nil from brokers before Kafka 2.8.
@@ -42,13 +42,13 @@ pub struct Topic {
     /// Whether the brokers keep it for themselves, like `__consumer_offsets`.
     pub is_internal: bool,
     /// Its partitions by index; at least one.
-    pub partitions: Vec<Partition>,
+    pub partitions: Vec<PartitionPlace>,
 }
 
 /// Where a partition is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Partition {
+pub struct PartitionPlace {
     /// The broker that leads it, if any does.
     pub leader: Option<i32>,
     /// The leader's core, if it has a local socket for each; otherwise 0.
@@ -61,7 +61,7 @@ pub struct Partition {
     pub in_sync_replicas: Vec<i32>,
 }
 
-impl Partition {
+impl PartitionPlace {
     /// The route to its leader, if it has one.
     #[must_use]
     pub fn route(&self, lane: Lane) -> Option<Route> {
@@ -70,7 +70,7 @@ impl Partition {
     }
 }
 
-impl Topic {
+impl KnownTopic {
     /// Reads a topic of a response.
     pub(crate) fn read(topic: MetadataResponseTopic) -> Result<Self, Error> {
         let name = topic.name.as_deref().unwrap_or_default();
@@ -85,7 +85,7 @@ impl Topic {
             _ if !is_complete => return failed(ResponseError::LeaderNotAvailable.code()),
             _ => {}
         }
-        let partitions = partitions.into_iter().map(|partition| Partition {
+        let partitions = partitions.into_iter().map(|partition| PartitionPlace {
             leader: Some(partition.leader_id).filter(|id| *id >= 0),
             leader_core: u16::try_from(partition.leader_core).unwrap_or(0),
             leader_epoch: partition.leader_epoch,
@@ -122,7 +122,7 @@ impl Topic {
 
 /// Fills in the cores that a response leaves out, and notes the leaders of those that are not known.
 /// A partition changes its core only with its leader epoch.
-fn recall_cores(told: &mut MetadataResponseTopic, known: Option<&Topic>, leaders_to_ask: &mut BTreeSet<i32>) {
+fn recall_cores(told: &mut MetadataResponseTopic, known: Option<&KnownTopic>, leaders_to_ask: &mut BTreeSet<i32>) {
     let known = known.filter(|known| known.id == told.topic_id);
     for told in told.partitions.iter_mut().filter(|told| told.leader_core < 0) {
         match known.and_then(|known| known.partitions.get(usize::try_from(told.partition_index).ok()?)) {
@@ -153,7 +153,7 @@ pub(super) struct Metadata {
     pub(super) controller: Option<i32>,
     pub(super) cluster_id: Option<String>,
     /// The topics that are wanted; `None` until a response has them.
-    pub(super) topics: BTreeMap<String, Option<Result<Topic, Error>>>,
+    pub(super) topics: BTreeMap<String, Option<Result<KnownTopic, Error>>>,
     /// Brokers that lead a partition whose core they have not been asked for.
     pub(super) leaders_to_ask: BTreeSet<i32>,
 }
@@ -176,7 +176,7 @@ impl Metadata {
             };
             let known = entry.as_ref().and_then(|known| known.as_ref().ok());
             recall_cores(&mut topic, known, &mut self.leaders_to_ask);
-            let mut told = Topic::read(topic);
+            let mut told = KnownTopic::read(topic);
             if let (Ok(told), Some(Ok(known))) = (&mut told, entry.take()) {
                 told.keep_newer(known);
             }

@@ -31,7 +31,7 @@ use millrace_wire::{
 use uuid::Uuid;
 
 use self::{
-    connection::{Connection, Owner},
+    connection::{BrokerConnection, Owner},
     handshake::Admission,
     lookups::Lookups,
     metadata::Metadata,
@@ -40,7 +40,7 @@ pub(crate) use self::{handshake::HandshakeError, metadata::request_for as metada
 pub use self::{
     local::LocalOffer,
     lookups::CoordinatorKind,
-    metadata::{Broker, Partition, Topic},
+    metadata::{Broker, KnownTopic, PartitionPlace},
     route::{Action, ConnectionId, Endpoint, Expect, Lane, RequestId, Response, Route},
 };
 use crate::{
@@ -111,7 +111,7 @@ pub trait Machine: Send + 'static {
 /// A route, and what is remembered between its connections.
 struct Slot {
     route: Route,
-    connection: Option<Connection>,
+    connection: Option<BrokerConnection>,
     /// Connections that failed since the last response.
     failures: u32,
     failure: Option<Error>,
@@ -232,7 +232,7 @@ impl Network {
         };
         self.last_id += 1;
         let (connection, deadline) = (ConnectionId(self.last_id), self.now + self.config.connect_timeout);
-        self.slots[index].connection = Some(Connection::new(connection, route, &address, deadline));
+        self.slots[index].connection = Some(BrokerConnection::new(connection, route, &address, deadline));
         self.wake_at(deadline);
         let endpoint = Endpoint::Tcp(address);
         self.actions.push_back(Action::Connect { connection, endpoint });
@@ -241,7 +241,7 @@ impl Network {
     /// The number of requests on a route that await their outcome.
     #[must_use]
     pub fn in_flight(&self, route: Route) -> usize {
-        self.connection(route).map_or(0, Connection::in_flight)
+        self.connection(route).map_or(0, BrokerConnection::in_flight)
     }
 
     /// Bytes of a route's requests that the socket has not taken yet.
@@ -411,11 +411,11 @@ impl Network {
         self.slots.binary_search_by_key(&route, |slot| slot.route)
     }
 
-    fn connection(&self, route: Route) -> Option<&Connection> {
+    fn connection(&self, route: Route) -> Option<&BrokerConnection> {
         self.slots[self.find(route).ok()?].connection.as_ref()
     }
 
-    fn established(&self, route: Route) -> Option<&Connection> {
+    fn established(&self, route: Route) -> Option<&BrokerConnection> {
         self.connection(route).filter(|connection| connection.is_established)
     }
 

@@ -10,7 +10,7 @@ use millrace_wire::kafka::{
 };
 
 use super::{
-    connection::{Connection, Owner, Phase},
+    connection::{BrokerConnection, Owner, Phase},
     handshake::{Admission, Handshake, HandshakeError},
     route::{ConnectionId, Expect, Lane, RequestId, Route},
 };
@@ -20,14 +20,14 @@ use crate::{config::Config, error::Error, security::Opening};
 /// that returns true. Then requests can be sent.
 pub(crate) struct Single {
     config: Config,
-    connection: Connection,
+    connection: BrokerConnection,
     /// The time of the connection's deadlines, which nothing checks.
     now: Instant,
 }
 
 impl Single {
     pub(crate) fn new(config: Config, address: &str, now: Instant) -> Self {
-        let connection = Connection::new(ConnectionId(0), Route::new(-1, Lane::Main), address, now);
+        let connection = BrokerConnection::new(ConnectionId(0), Route::new(-1, Lane::Main), address, now);
         Self {
             config,
             connection,

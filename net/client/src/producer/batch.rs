@@ -11,7 +11,7 @@ use millrace_wire::kafka::compression;
 
 use super::{
     config::ProducerConfig,
-    delivery::{Delivery, Outcome, Receipt},
+    delivery::{BatchOutcome, Delivery, Receipt},
     record::Record,
 };
 use crate::{
@@ -89,7 +89,7 @@ pub(super) struct Batch {
     pub(super) stamp: Option<Stamp>,
     pub(super) attempt: Attempt,
     pub(super) doubt: Doubt,
-    pub(super) outcome: Arc<Outcome>,
+    pub(super) outcome: Arc<BatchOutcome>,
     pub(super) count: i32,
     /// A bit for the slot of each handle that has records in it.
     pub(super) senders: u64,
@@ -105,7 +105,7 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn new(number: u64, mut buffer: BytesMut, outcome: Arc<Outcome>, base_timestamp: i64) -> Self {
+    pub(super) fn new(number: u64, mut buffer: BytesMut, outcome: Arc<BatchOutcome>, base_timestamp: i64) -> Self {
         buffer.resize(BATCH_HEADER_LEN, 0);
         Self {
             number,
@@ -247,7 +247,7 @@ impl Batch {
         self.unseal();
         let (info, at) = (self.info(), self.count / 2);
         [0..at, at..self.count].map(|range| {
-            let outcome = Arc::new(Outcome::new(partition));
+            let outcome = Arc::new(BatchOutcome::new(partition));
             let mut half = Self::new(self.number, BytesMut::new(), outcome, self.base_timestamp);
             (half.created, half.is_open, half.count) = (self.created, false, range.end - range.start);
             half.senders = self.senders;
@@ -263,7 +263,7 @@ impl Batch {
     }
 
     /// Its outcome, and its buffer unless a connection still holds that.
-    pub(super) fn into_parts(self) -> (Arc<Outcome>, Option<BytesMut>) {
+    pub(super) fn into_parts(self) -> (Arc<BatchOutcome>, Option<BytesMut>) {
         let buffer = match self.sealed {
             Some((sealed, _)) if self.plain.is_empty() => sealed.try_into_mut().ok(),
             _ => Some(self.plain),

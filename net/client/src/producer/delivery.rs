@@ -29,14 +29,14 @@ pub struct Receipt {
 /// To wait for it, use `Producer::wait`, or `.await` it.
 #[derive(Clone, Debug)]
 pub struct Delivery {
-    outcome: Arc<Outcome>,
+    outcome: Arc<BatchOutcome>,
     /// Number of records before it in the batch.
     index: i32,
 }
 
 /// The outcome of a batch.
 #[derive(Debug, Default)]
-pub(super) struct Outcome {
+pub(super) struct BatchOutcome {
     partition: i32,
     settled: OnceLock<Settled>,
     /// One for each future that waits.
@@ -51,11 +51,11 @@ pub(super) enum Settled {
     /// The records before the index `at` are now in the first batch, the others in the second.
     Split {
         at: i32,
-        halves: [Arc<Outcome>; 2],
+        halves: [Arc<BatchOutcome>; 2],
     },
 }
 
-impl Outcome {
+impl BatchOutcome {
     pub(super) fn new(partition: i32) -> Self {
         Self {
             partition,
@@ -76,7 +76,7 @@ impl Outcome {
 
 impl Delivery {
     #[inline]
-    pub(super) fn new(outcome: &Arc<Outcome>, index: i32) -> Self {
+    pub(super) fn new(outcome: &Arc<BatchOutcome>, index: i32) -> Self {
         let outcome = Arc::clone(outcome);
         Self { outcome, index }
     }
@@ -103,7 +103,7 @@ impl Delivery {
         }
     }
 
-    fn follow_splits(&self) -> (&Arc<Outcome>, i32) {
+    fn follow_splits(&self) -> (&Arc<BatchOutcome>, i32) {
         let (mut outcome, mut index) = (&self.outcome, self.index);
         while let Some(Settled::Split { at, halves }) = outcome.settled.get() {
             (outcome, index) = if index < *at {
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_future_follows_its_record_through_a_split() {
-        let [whole, first, second] = [(); 3].map(|()| Arc::new(Outcome::new(2)));
+        let [whole, first, second] = [(); 3].map(|()| Arc::new(BatchOutcome::new(2)));
         let wakes = Arc::new(Wakes::default());
         let waker = Waker::from(Arc::clone(&wakes));
         let mut future = Delivery::new(&whole, 7).into_future();

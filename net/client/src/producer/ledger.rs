@@ -7,7 +7,7 @@ use bytes::BytesMut;
 
 use super::{
     batch::Batch,
-    delivery::{Outcome, Receipt, Settled},
+    delivery::{BatchOutcome, Receipt, Settled},
     failures::Failures,
 };
 use crate::error::Error;
@@ -17,7 +17,7 @@ const SPARES_MAX: usize = 1024;
 
 /// Invariant: `used_bytes` is the sum of the batches' `charged_bytes`.
 #[derive(Debug, Default)]
-pub(super) struct Ledger {
+pub(super) struct MemoryLedger {
     limit_bytes: usize,
     /// A buffer with a greater capacity held an unusual record, and is not kept.
     spare_bytes_max: usize,
@@ -26,7 +26,7 @@ pub(super) struct Ledger {
     buffers: Vec<BytesMut>,
     spare_bytes: usize,
     /// The oldest, which deliveries are least likely to refer to, is at the front.
-    outcomes: VecDeque<Arc<Outcome>>,
+    outcomes: VecDeque<Arc<BatchOutcome>>,
     /// The number of the next batch.
     pub(super) next_number: u64,
     pub(super) pending_records: u64,
@@ -41,7 +41,7 @@ pub(super) struct Ledger {
     pub(super) has_news: bool,
 }
 
-impl Ledger {
+impl MemoryLedger {
     pub(super) fn new(limit_bytes: usize, batch_bytes: usize) -> Self {
         Self {
             limit_bytes,
@@ -75,11 +75,11 @@ impl Ledger {
         Batch::new(self.next_number - 1, buffer, self.outcome(partition), timestamp)
     }
 
-    fn outcome(&mut self, partition: i32) -> Arc<Outcome> {
+    fn outcome(&mut self, partition: i32) -> Arc<BatchOutcome> {
         let Some(unused) = self.outcomes.front_mut().and_then(Arc::get_mut) else {
-            return Arc::new(Outcome::new(partition));
+            return Arc::new(BatchOutcome::new(partition));
         };
-        *unused = Outcome::new(partition);
+        *unused = BatchOutcome::new(partition);
         self.outcomes.pop_front().expect("it was just reset")
     }
 

@@ -13,8 +13,8 @@ use super::{
     delivery::Delivery,
     failures::Failures,
     idempotence::Idempotence,
-    ledger::Ledger,
-    partition::Partition,
+    ledger::MemoryLedger,
+    partition::PartitionQueue,
     record::Record,
     requests::{Candidate, REQUEST_BYTES, Requests},
     retry::{Retry, earliest},
@@ -75,7 +75,7 @@ pub struct ProducerMachine {
     config: ProducerConfig,
     mode: Mode,
     topics: Topics,
-    ledger: Ledger,
+    ledger: MemoryLedger,
     requests: Requests,
     /// Slots of the partitions that have batches.
     active: Vec<usize>,
@@ -111,7 +111,7 @@ impl ProducerMachine {
                 None => Mode::Plain,
             },
             topics: Topics::default(),
-            ledger: Ledger::new(config.buffer_bytes, config.batch_bytes),
+            ledger: MemoryLedger::new(config.buffer_bytes, config.batch_bytes),
             requests: Requests::new(&config, &network),
             active: Vec::new(),
             touched: Vec::new(),
@@ -405,7 +405,7 @@ impl ProducerMachine {
     }
 
     /// Runs a part of the mode, whose error is fatal.
-    fn with_mode(&mut self, run: impl FnOnce(&mut Mode, &mut Network, &mut [Partition]) -> Result<(), Error>) {
+    fn with_mode(&mut self, run: impl FnOnce(&mut Mode, &mut Network, &mut [PartitionQueue]) -> Result<(), Error>) {
         if self.fatal().is_some() {
             return;
         }
@@ -703,7 +703,7 @@ impl Mode {
         }
     }
 
-    fn obstacle(&self, partition: &Partition, network: &Network) -> Option<Error> {
+    fn obstacle(&self, partition: &PartitionQueue, network: &Network) -> Option<Error> {
         partition.obstacle(network).or_else(|| self.retry()?.error.clone())
     }
 }

@@ -26,7 +26,7 @@ use super::{
     batch::{Attempt, Batch, Doubt, Identity, Stamp},
     config::ProducerConfig,
     delivery::Receipt,
-    ledger::Ledger,
+    ledger::MemoryLedger,
     retry::Retry,
 };
 use crate::{
@@ -39,7 +39,7 @@ use crate::{
 const REMEMBERED_FOR: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
-pub(super) struct Partition {
+pub(super) struct PartitionQueue {
     pub(super) topic_name: ByteString,
     /// Index of its topic in [`Topics`](super::topics::Topics).
     pub(super) topic: usize,
@@ -68,7 +68,7 @@ pub(super) struct Partition {
     pub(super) retry: Retry,
 }
 
-impl Partition {
+impl PartitionQueue {
     pub(super) fn new(topic_name: ByteString, topic: usize, index: i32, batch_bytes: usize) -> Self {
         Self {
             topic_name,
@@ -135,7 +135,7 @@ impl Partition {
     }
 
     /// The bytes of a batch that has its stamp. If there are none, its attempt has failed.
-    pub(super) fn seal(&mut self, place: usize, config: &ProducerConfig, ledger: &mut Ledger) -> Option<Bytes> {
+    pub(super) fn seal(&mut self, place: usize, config: &ProducerConfig, ledger: &mut MemoryLedger) -> Option<Bytes> {
         let batch = &mut self.queue[place];
         let sealed = batch.seal(config);
         ledger.charge(batch);
@@ -173,7 +173,7 @@ impl Partition {
     }
 
     /// Ends the batches that are acknowledged, and deals with a failure once nothing is in flight.
-    pub(super) fn settle(&mut self, network: &mut Network, config: &ProducerConfig, ledger: &mut Ledger) {
+    pub(super) fn settle(&mut self, network: &mut Network, config: &ProducerConfig, ledger: &mut MemoryLedger) {
         while let Some(first) = self.queue.front_mut() {
             match &first.attempt {
                 &Attempt::Written(receipt) => {
@@ -202,7 +202,7 @@ impl Partition {
     }
 
     /// The first batch has failed with `error`, and none is in flight.
-    fn recover(&mut self, error: Error, network: &mut Network, config: &ProducerConfig, ledger: &mut Ledger) {
+    fn recover(&mut self, error: Error, network: &mut Network, config: &ProducerConfig, ledger: &mut MemoryLedger) {
         use ResponseError as E;
         self.confirmed = None;
         for batch in self.queue.iter_mut().take(config.in_flight_max) {
@@ -246,14 +246,14 @@ impl Partition {
         }
     }
 
-    fn back_off(&mut self, error: Error, network: &mut Network, ledger: &mut Ledger) {
+    fn back_off(&mut self, error: Error, network: &mut Network, ledger: &mut MemoryLedger) {
         ledger.retries += 1;
         tracing::debug!(topic = %self.topic_name, partition = self.index, %error, "records are sent again");
         self.retry.back_off(network, error);
     }
 
     /// Fails the first batch, which must be waiting with none in flight, and continues without it.
-    pub(super) fn give_up_first(&mut self, cause: Error, config: &ProducerConfig, ledger: &mut Ledger) {
+    pub(super) fn give_up_first(&mut self, cause: Error, config: &ProducerConfig, ledger: &mut MemoryLedger) {
         let batch = self.queue.pop_front().expect("there is a first batch");
         let (was_sent, doubt) = (batch.stamp.is_some(), batch.doubt);
         let is_refused = is_refusal(&cause);
@@ -276,7 +276,7 @@ impl Partition {
     }
 
     /// Ends all batches. The responses to those in flight will be ignored.
-    pub(super) fn give_up_all(&mut self, cause: &Error, ledger: &mut Ledger) {
+    pub(super) fn give_up_all(&mut self, cause: &Error, ledger: &mut MemoryLedger) {
         (self.in_flight.0, self.retry) = (0, Retry::default());
         while let Some(batch) = self.queue.pop_front() {
             match batch.attempt {
@@ -286,7 +286,7 @@ impl Partition {
         }
     }
 
-    fn fail(&self, batch: Batch, cause: Error, ledger: &mut Ledger) {
+    fn fail(&self, batch: Batch, cause: Error, ledger: &mut MemoryLedger) {
         let error = ProduceError::NotDelivered {
             topic: self.topic_name.to_string(),
             partition: self.index,
@@ -297,7 +297,7 @@ impl Partition {
     }
 
     /// Numbers all batches again from 0. The log must have none of them.
-    fn start_new_epoch(&mut self, ledger: &mut Ledger) {
+    fn start_new_epoch(&mut self, ledger: &mut MemoryLedger) {
         self.needs_new_epoch |= self.next_stamp.take().is_some();
         self.confirmed = None;
         for batch in self.stamped() {

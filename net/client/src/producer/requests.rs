@@ -14,8 +14,8 @@ use uuid::Uuid;
 use super::{
     config::{Acks, ProducerConfig},
     delivery::Receipt,
-    ledger::Ledger,
-    partition::Partition,
+    ledger::MemoryLedger,
+    partition::PartitionQueue,
     response::{TOPIC_IDS_FROM, TopicKey, read_acknowledgements},
     topics::Topics,
 };
@@ -88,7 +88,7 @@ impl Requests {
         batches: &mut [Candidate],
         (network, config): (&mut Network, &ProducerConfig),
         topics: &mut Topics,
-        ledger: &mut Ledger,
+        ledger: &mut MemoryLedger,
     ) -> bool {
         batches.sort_unstable_by_key(|batch| topics.partitions[batch.slot].topic);
         let mut contents = self.spare_contents.pop().unwrap_or_default();
@@ -209,7 +209,7 @@ impl Contents {
     }
 }
 
-fn result(partition: &Partition, answer: &PartitionProduceResponse, broker: i32) -> Result<Receipt, Error> {
+fn result(partition: &PartitionQueue, answer: &PartitionProduceResponse, broker: i32) -> Result<Receipt, Error> {
     match answer.error_code {
         0 => Ok(receipt(partition, answer.base_offset, answer.log_append_time_ms)),
         // An earlier attempt has written it.
@@ -222,7 +222,7 @@ fn result(partition: &Partition, answer: &PartitionProduceResponse, broker: i32)
     }
 }
 
-fn receipt(partition: &Partition, offset: i64, append_time_ms: i64) -> Receipt {
+fn receipt(partition: &PartitionQueue, offset: i64, append_time_ms: i64) -> Receipt {
     Receipt {
         partition: partition.index,
         offset: (offset >= 0).then_some(offset),

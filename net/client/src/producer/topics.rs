@@ -6,7 +6,7 @@ use bytestring::ByteString;
 use millrace_wire::kafka::errors::ResponseError;
 use uuid::Uuid;
 
-use super::{config::ProducerConfig, partition::Partition, retry::earliest};
+use super::{config::ProducerConfig, partition::PartitionQueue, retry::earliest};
 use crate::{
     error::{Error, ProduceError},
     network::{self, Lane, Network},
@@ -22,7 +22,7 @@ const NAME_BYTES_MAX: usize = 249;
 const STICKY_BYTES: usize = 64 << 10;
 
 #[derive(Debug, Default)]
-pub(super) struct Topic {
+pub(super) struct ProducedTopic {
     pub(super) name: ByteString,
     pub(super) id: Uuid,
     /// Number of partitions; 0 until they are known.
@@ -43,8 +43,8 @@ pub(super) struct Topic {
 
 #[derive(Debug, Default)]
 pub(super) struct Topics {
-    pub(super) list: Vec<Topic>,
-    pub(super) partitions: Vec<Partition>,
+    pub(super) list: Vec<ProducedTopic>,
+    pub(super) partitions: Vec<PartitionQueue>,
     by_name: BTreeMap<ByteString, usize>,
     /// The topic of the last record, which spares most records the search.
     last: usize,
@@ -100,12 +100,12 @@ impl Topics {
             return Err(ProduceError::TooManyTopics { max: TOPICS_MAX }.into());
         }
         let index = self.unused.pop().unwrap_or_else(|| {
-            self.list.push(Topic::default());
+            self.list.push(ProducedTopic::default());
             self.list.len() - 1
         });
-        self.list[index] = Topic {
+        self.list[index] = ProducedTopic {
             name: name.into(),
-            ..Topic::default()
+            ..ProducedTopic::default()
         };
         self.by_name.insert(name.into(), index);
         self.pending.push(index);
@@ -169,10 +169,10 @@ impl Topics {
     }
 }
 
-impl Topic {
+impl ProducedTopic {
     /// The sticky partition. It moves on once its batch has left, to one that is getting through.
     #[inline]
-    fn stick(&mut self, partitions: &[Partition]) -> usize {
+    fn stick(&mut self, partitions: &[PartitionQueue]) -> usize {
         let has_open_batch = || {
             partitions[self.slots[self.sticky]]
                 .queue
@@ -195,9 +195,9 @@ impl Topic {
         self.slots[self.sticky]
     }
 
-    fn update(&mut self, index: usize, all: &mut Vec<Partition>, network: &mut Network, config: &ProducerConfig) {
+    fn update(&mut self, index: usize, all: &mut Vec<PartitionQueue>, network: &mut Network, config: &ProducerConfig) {
         let random = network.random() as usize;
-        let found: &[network::Partition] = match network.topic(&self.name) {
+        let found: &[network::PartitionPlace] = match network.topic(&self.name) {
             None => return,
             // It may be created again, so its records wait.
             Some(Err(_)) => &[],
@@ -216,7 +216,7 @@ impl Topic {
         };
         for partition in self.slots.len()..self.count {
             self.slots.push(all.len());
-            all.push(Partition::new(
+            all.push(PartitionQueue::new(
                 self.name.clone(),
                 index,
                 partition as i32,

@@ -33,7 +33,7 @@ use super::{
     batch::Identity,
     config::ProducerConfig,
     idempotence::{INIT_VERSION, checked_identity, read_identity},
-    partition::Partition,
+    partition::PartitionQueue,
     retry::Retry,
 };
 use crate::{
@@ -59,7 +59,7 @@ pub(super) enum Stage {
 
 /// A request to a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step {
+enum CoordinatorRequest {
     Init,
     /// Adds so many of the unlisted partitions.
     AddPartitions(usize),
@@ -97,7 +97,7 @@ pub(super) struct Transactions {
     partitions: BTreeSet<usize>,
     unlisted: Vec<usize>,
     offsets: VecDeque<GroupOffsets>,
-    request: Option<(RequestId, Step)>,
+    request: Option<(RequestId, CoordinatorRequest)>,
     pub(super) retry: Retry,
     failing_since: Option<Instant>,
 }
@@ -174,7 +174,7 @@ impl Transactions {
                 self.failure = None;
                 return Some(Ok(()));
             }
-            Stage::Commit if self.may_have_committed || matches!(self.request, Some((_, Step::End))) => {}
+            Stage::Commit if self.may_have_committed || matches!(self.request, Some((_, CoordinatorRequest::End))) => {}
             Stage::Open | Stage::Commit => self.stage = Stage::Abort,
             Stage::Abort | Stage::Init => {}
         }
@@ -182,7 +182,7 @@ impl Transactions {
     }
 
     /// Notes that a partition has a batch of the open transaction.
-    pub(super) fn add_partition(&mut self, slot: usize, partition: &mut Partition) {
+    pub(super) fn add_partition(&mut self, slot: usize, partition: &mut PartitionQueue) {
         self.is_used = true;
         if !self.is_version_2 && self.partitions.insert(slot) {
             partition.awaits_enlisting = true;
@@ -197,7 +197,7 @@ impl Transactions {
         }
         let (count, is_first_sent) = (
             self.offsets.len(),
-            matches!(self.request, Some((_, Step::CommitOffsets))),
+            matches!(self.request, Some((_, CoordinatorRequest::CommitOffsets))),
         );
         match self.offsets.back_mut() {
             Some(last) if last.member == *member && !(is_first_sent && count == 1) => {
@@ -226,22 +226,24 @@ impl Transactions {
     pub(super) fn advance(
         &mut self,
         network: &mut Network,
-        partitions: &mut [Partition],
+        partitions: &mut [PartitionQueue],
         is_drained: bool,
     ) -> Result<(), Error> {
         if !self.retry.is_due(network.now()) || self.request.is_some() {
             return Ok(());
         }
         let step = match (self.stage, self.offsets.front()) {
-            (Stage::Init, _) => Step::Init,
-            (Stage::Open | Stage::Commit, _) if !self.unlisted.is_empty() => Step::AddPartitions(self.unlisted.len()),
-            (Stage::Open | Stage::Commit, Some(first)) if first.is_enlisted => Step::CommitOffsets,
-            (Stage::Open | Stage::Commit, Some(_)) => Step::AddGroup,
+            (Stage::Init, _) => CoordinatorRequest::Init,
+            (Stage::Open | Stage::Commit, _) if !self.unlisted.is_empty() => {
+                CoordinatorRequest::AddPartitions(self.unlisted.len())
+            }
+            (Stage::Open | Stage::Commit, Some(first)) if first.is_enlisted => CoordinatorRequest::CommitOffsets,
+            (Stage::Open | Stage::Commit, Some(_)) => CoordinatorRequest::AddGroup,
             (Stage::Commit | Stage::Abort, _) if !self.is_used => {
                 self.end(Stage::Idle, partitions);
                 return Ok(());
             }
-            (Stage::Commit | Stage::Abort, _) if is_drained => Step::End,
+            (Stage::Commit | Stage::Abort, _) if is_drained => CoordinatorRequest::End,
             _ => return Ok(()),
         };
         match self.send(step, network, partitions) {
@@ -251,15 +253,22 @@ impl Transactions {
         Ok(())
     }
 
-    fn coordinator_of(&self, step: Step) -> (CoordinatorKind, &str) {
+    fn coordinator_of(&self, step: CoordinatorRequest) -> (CoordinatorKind, &str) {
         match self.offsets.front() {
-            Some(first) if step == Step::CommitOffsets => (CoordinatorKind::Group, &first.member.group_id),
+            Some(first) if step == CoordinatorRequest::CommitOffsets => {
+                (CoordinatorKind::Group, &first.member.group_id)
+            }
             _ => (CoordinatorKind::Transaction, &self.id),
         }
     }
 
     /// `None` if the coordinator is not found or connected yet.
-    fn send(&mut self, step: Step, network: &mut Network, all: &[Partition]) -> Result<Option<RequestId>, Error> {
+    fn send(
+        &mut self,
+        step: CoordinatorRequest,
+        network: &mut Network,
+        all: &[PartitionQueue],
+    ) -> Result<Option<RequestId>, Error> {
         let (kind, key) = self.coordinator_of(step);
         let Some(broker) = network.coordinator(kind, key).transpose()? else {
             return network.fatal_error().cloned().map_or(Ok(None), Err);
@@ -272,7 +281,7 @@ impl Transactions {
         // From version 5 on, EndTxn and TxnOffsetCommit belong to version 2 of the protocol.
         let highest = if self.is_version_2 { 5 } else { 4 };
         let sent = match (step, self.offsets.front()) {
-            (Step::Init, _) => {
+            (CoordinatorRequest::Init, _) => {
                 self.is_version_2 = self
                     .version_max
                     .min(network.feature_level(route, "transaction.version"))
@@ -285,7 +294,7 @@ impl Transactions {
                 };
                 send(network, route, INIT_VERSION, &request)
             }
-            (Step::AddPartitions(_), _) => {
+            (CoordinatorRequest::AddPartitions(_), _) => {
                 self.unlisted.sort_unstable_by_key(|slot| all[*slot].topic);
                 let by_topic = self.unlisted.chunk_by(|a, b| all[*a].topic == all[*b].topic);
                 let topics = by_topic.map(|slots| AddPartitionsToTxnTopic {
@@ -300,7 +309,7 @@ impl Transactions {
                 };
                 send(network, route, 3, &request)
             }
-            (Step::AddGroup, Some(first)) => {
+            (CoordinatorRequest::AddGroup, Some(first)) => {
                 let request = AddOffsetsToTxnRequest {
                     transactional_id,
                     producer_id: id,
@@ -309,13 +318,13 @@ impl Transactions {
                 };
                 send(network, route, 4, &request)
             }
-            (Step::CommitOffsets, Some(first)) => {
+            (CoordinatorRequest::CommitOffsets, Some(first)) => {
                 // Version 6 names topics by id, so offsets cannot reach a topic that was created again.
                 let has_ids = self.is_version_2 && first.offsets.values().all(|it| !it.topic_id.is_nil());
                 let request = first.request(transactional_id, self.identity);
                 send(network, route, if has_ids { 6 } else { highest }, &request)
             }
-            (Step::End, _) => {
+            (CoordinatorRequest::End, _) => {
                 let request = EndTxnRequest {
                     transactional_id,
                     producer_id: id,
@@ -324,7 +333,9 @@ impl Transactions {
                 };
                 send(network, route, highest, &request)
             }
-            (Step::AddGroup | Step::CommitOffsets, None) => unreachable!("these steps are chosen for offsets"),
+            (CoordinatorRequest::AddGroup | CoordinatorRequest::CommitOffsets, None) => {
+                unreachable!("these steps are chosen for offsets")
+            }
         };
         sent.map(Some)
     }
@@ -334,7 +345,7 @@ impl Transactions {
         &mut self,
         response: Result<Response, Error>,
         network: &mut Network,
-        partitions: &mut [Partition],
+        partitions: &mut [PartitionQueue],
     ) -> Result<(), Error> {
         let (_, step) = self.request.take().expect("all other requests are Produce");
         match response.and_then(|response| self.read(step, &response, partitions)) {
@@ -344,26 +355,32 @@ impl Transactions {
                     Some(ResponseError::ConcurrentTransactions | ResponseError::CoordinatorLoadInProgress) => true,
                     code => code.is_some() && !error.is_retriable(),
                 };
-                self.may_have_committed |= step == Step::End && self.stage == Stage::Commit && !is_refused;
+                self.may_have_committed |=
+                    step == CoordinatorRequest::End && self.stage == Stage::Commit && !is_refused;
                 return self.failed(step, error, network, partitions);
             }
         }
         Ok(())
     }
 
-    fn read(&mut self, step: Step, response: &Response, partitions: &mut [Partition]) -> Result<(), Error> {
+    fn read(
+        &mut self,
+        step: CoordinatorRequest,
+        response: &Response,
+        partitions: &mut [PartitionQueue],
+    ) -> Result<(), Error> {
         let about = |what: &str, name: &str| format!("{what} {name}");
         let check = |code| match code {
             0 => Ok(()),
             _ => Err(Error::broker(code, about("transactional id", &self.id), None)),
         };
         match step {
-            Step::Init => {
+            CoordinatorRequest::Init => {
                 self.identity = read_identity(response, &about("transactional id", &self.id))?;
-                partitions.iter_mut().for_each(Partition::forget_sequence);
+                partitions.iter_mut().for_each(PartitionQueue::forget_sequence);
                 self.stage = Stage::Idle;
             }
-            Step::AddPartitions(count) => {
+            CoordinatorRequest::AddPartitions(count) => {
                 let topics = response.decode::<AddPartitionsToTxnRequest>()?.results;
                 check_all(topics.iter().flat_map(|topic| {
                     let codes = topic.results_by_partition.iter().map(|it| it.partition_error_code);
@@ -373,11 +390,11 @@ impl Transactions {
                     partitions[slot].awaits_enlisting = false;
                 }
             }
-            Step::AddGroup => {
+            CoordinatorRequest::AddGroup => {
                 check(response.decode::<AddOffsetsToTxnRequest>()?.error_code)?;
                 self.offsets[0].is_enlisted = true;
             }
-            Step::CommitOffsets => {
+            CoordinatorRequest::CommitOffsets => {
                 let topics = response.decode::<TxnOffsetCommitRequest>()?.topics;
                 let group = &self.offsets[0].member.group_id;
                 let codes = topics.iter().flat_map(|topic| {
@@ -390,12 +407,12 @@ impl Transactions {
                 }
                 self.offsets.pop_front();
             }
-            Step::End => {
+            CoordinatorRequest::End => {
                 let answer = response.decode::<EndTxnRequest>()?;
                 check(answer.error_code)?;
                 if response.version() >= 5 {
                     self.identity = checked_identity(answer.producer_id, answer.producer_epoch, response)?;
-                    partitions.iter_mut().for_each(Partition::forget_sequence);
+                    partitions.iter_mut().for_each(PartitionQueue::forget_sequence);
                 }
                 // An abort leaves gaps in the sequence numbers, and attempts that are still on their way.
                 let needs_epoch = response.version() < 5 && self.stage == Stage::Abort;
@@ -405,7 +422,7 @@ impl Transactions {
         Ok(())
     }
 
-    fn end(&mut self, next: Stage, partitions: &mut [Partition]) {
+    fn end(&mut self, next: Stage, partitions: &mut [PartitionQueue]) {
         self.has_committed = self.stage == Stage::Commit;
         (self.stage, self.is_used, self.may_have_committed) = (next, false, false);
         (self.retry, self.failing_since) = (Retry::default(), None);
@@ -416,7 +433,13 @@ impl Transactions {
         self.offsets.clear();
     }
 
-    fn failed(&mut self, step: Step, error: Error, network: &mut Network, all: &mut [Partition]) -> Result<(), Error> {
+    fn failed(
+        &mut self,
+        step: CoordinatorRequest,
+        error: Error,
+        network: &mut Network,
+        all: &mut [PartitionQueue],
+    ) -> Result<(), Error> {
         use ResponseError as E;
         let code = error.code();
         // The consumer has read from a topic with that id, so the topic is gone.
@@ -427,7 +450,7 @@ impl Transactions {
             }
             // By then the coordinator has aborted the transaction.
             let is_overdue = network.now() >= *self.failing_since.get_or_insert(network.now()) + self.timeout;
-            match is_overdue && !matches!(step, Step::Init | Step::End) {
+            match is_overdue && !matches!(step, CoordinatorRequest::Init | CoordinatorRequest::End) {
                 true => self.fail(error),
                 false => self.retry.back_off(network, error),
             }
@@ -442,14 +465,17 @@ impl Transactions {
             Some(E::InvalidProducerIdMapping | E::TransactionalIdAuthorizationFailed)
         );
         match (step, self.stage) {
-            (Step::End, Stage::Abort) if may_be_over => self.end(Stage::Init, all),
-            (Step::End, _) if may_be_over && !self.may_have_committed => self.fail(error),
+            (CoordinatorRequest::End, Stage::Abort) if may_be_over => self.end(Stage::Init, all),
+            (CoordinatorRequest::End, _) if may_be_over && !self.may_have_committed => self.fail(error),
             // It must not ask for a new epoch: Kafka would abort the successor's transaction for that.
-            (Step::Init | Step::End, _) if is_old_epoch => {
+            (CoordinatorRequest::Init | CoordinatorRequest::End, _) if is_old_epoch => {
                 let transactional_id = self.id.to_string();
                 return Err(ProduceError::Fenced { transactional_id }.into());
             }
-            (Step::AddPartitions(_) | Step::AddGroup | Step::CommitOffsets, _) if !is_final => self.fail(error),
+            (
+                CoordinatorRequest::AddPartitions(_) | CoordinatorRequest::AddGroup | CoordinatorRequest::CommitOffsets,
+                _,
+            ) if !is_final => self.fail(error),
             _ => return Err(ProduceError::Fatal { cause: Box::new(error) }.into()),
         }
         Ok(())

@@ -7,7 +7,7 @@ use std::{
 };
 
 use millrace_certificates::{
-    Policy, Source, TlsFileError, TrustStore,
+    KeySource, Policy, TlsFileError, TrustStore,
     settings::{key_store, source},
 };
 use millrace_wire::text::Secret;
@@ -90,7 +90,7 @@ impl ClientFile {
         let given = given.filter(|source| source.path() != Some(Path::new("probe")));
         let of_host = || CAS_OF_HOST.map(PathBuf::from).into_iter().find(|path| path.exists());
         Ok(TrustStore {
-            certificates: (given.or_else(|| of_host().map(Source::File))).ok_or(FileError::NoTruststore)?,
+            certificates: (given.or_else(|| of_host().map(KeySource::File))).ok_or(FileError::NoTruststore)?,
             password: self.secret("ssl.truststore.password"),
         })
     }

@@ -10,7 +10,7 @@ use crate::{error::BrokerError, replication::services::Platform};
 const OUTPUTS_MAX: usize = 1024;
 
 /// An output whose records have been passed to the log.
-enum Step<R> {
+enum SubmittedOutput<R> {
     Write {
         entry: String,
         is_essential: bool,
@@ -91,7 +91,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             let mut refused = HashSet::new();
             for step in steps {
                 match step {
-                    Step::Write {
+                    SubmittedOutput::Write {
                         entry,
                         is_essential,
                         appended,
@@ -104,7 +104,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
                             refused.insert(entry);
                         }
                     }
-                    Step::Respond(entry, reply, mut response) => {
+                    SubmittedOutput::Respond(entry, reply, mut response) => {
                         if self.check_active().is_err() || refused.contains(&entry) {
                             M::revoke(&mut response);
                         }
@@ -116,18 +116,18 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
     }
 
     /// Takes outputs of the state machine, and hands their records to the log.
-    async fn begin_outputs(&self) -> Vec<Step<M::Response>> {
+    async fn begin_outputs(&self) -> Vec<SubmittedOutput<M::Response>> {
         let mut steps = Vec::new();
         while steps.len() < OUTPUTS_MAX
             && let Some(output) = self.with(|state, _| state.poll_output())
         {
             steps.push(match output {
-                Output::Response { entry, reply, response } => Step::Respond(entry, reply, response),
+                Output::Response { entry, reply, response } => SubmittedOutput::Respond(entry, reply, response),
                 Output::Records {
                     entry,
                     records,
                     is_essential,
-                } => Step::Write {
+                } => SubmittedOutput::Write {
                     entry,
                     is_essential,
                     appended: self.append(None, records).await,

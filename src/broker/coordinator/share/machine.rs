@@ -5,7 +5,7 @@ use std::{convert::Infallible, rc::Rc};
 use millrace_cluster::share::state::{
     Coordinator, ShareKey, StateError,
     calls::{Operation, Response},
-    records::{self, Change},
+    records::{self, StateChange},
 };
 use millrace_engine::{kafka_batch::NewRecord, sync::Budget};
 
@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// An operation that waits for its record.
-pub(super) type Decided = (ShareKey, Operation, Change);
+pub(super) type Decided = (ShareKey, Operation, StateChange);
 
 /// The records of the calls that share an append.
 #[derive(Default)]

@@ -20,7 +20,7 @@ use millrace_cluster::{
     metadata::record::{decode, encode},
     share::state::{
         Coordinator, ShareKey, StateError, Summary,
-        calls::{Operation, Request, Response},
+        calls::{Operation, Response, StateRequest},
         large_calls::{LargeAnswer, LargeOperation, LargeRequest, LargeResponse},
     },
 };
@@ -137,7 +137,7 @@ impl<P: Platform> ShareCoordinator<P> {
             }
             LargeOperation::Write(update) => {
                 let operations = vec![(key, Operation::Write(update))];
-                let mut answers = self.run(partition, Request { group, operations }).await?;
+                let mut answers = self.run(partition, StateRequest { group, operations }).await?;
                 answers.pop().expect("each operation has an answer")?;
                 let memory_percent = self.empty.memory_percent();
                 Ok(LargeAnswer::Written { memory_percent })
@@ -145,7 +145,11 @@ impl<P: Platform> ShareCoordinator<P> {
         }
     }
 
-    async fn run(self: &Rc<Self>, partition: PartitionKey, Request { group, operations }: Request) -> Response {
+    async fn run(
+        self: &Rc<Self>,
+        partition: PartitionKey,
+        StateRequest { group, operations }: StateRequest,
+    ) -> Response {
         let states = self.runtime.get(&self.replication, partition.partition).await?;
         let operations: Vec<_> = (operations.into_iter())
             .map(|(key, operation)| (ShareKey::new(&group, key.into()), operation))

@@ -5,9 +5,9 @@ use std::{rc::Rc, time::Duration};
 
 use futures_lite::future;
 use millrace_cluster::share::state::{
-    ShareKey, StateError, Step,
+    OperationStep, ShareKey, StateError,
     calls::{Operation, Response},
-    records::{self, Change},
+    records::{self, StateChange},
 };
 use millrace_engine::{host::Host, kafka_batch::NewRecord, sync::Permit};
 
@@ -48,9 +48,11 @@ impl<P: Platform> ShareCoordinator<P> {
         for (key, operation) in operations {
             answers.push(
                 match states.look(|machine| machine.state.decide(&key, &operation, log_end, now_ms)) {
-                    Ok(Step::Respond(answer)) => Some(Ok(answer)),
-                    Ok(Step::Write(mut change)) => {
-                        if let (Operation::Reset { .. }, Change::Snapshot { fields, .. }) = (&operation, &mut change) {
+                    Ok(OperationStep::Respond(answer)) => Some(Ok(answer)),
+                    Ok(OperationStep::Write(mut change)) => {
+                        if let (Operation::Reset { .. }, StateChange::Snapshot { fields, .. }) =
+                            (&operation, &mut change)
+                        {
                             fields.leader_epoch = fields.leader_epoch.max(self.leader_epoch_of(&key));
                         }
                         decided.push((key, operation, change));

@@ -28,7 +28,7 @@ use crate::{
     error::BrokerError,
     partitions::{
         Append, Appended,
-        append::{AppendRequest, Client, Origin},
+        append::{AppendRequest, AppendingClient, Origin},
     },
     replication::{
         Replication,
@@ -198,7 +198,7 @@ impl<P: Platform> Transactions<P> {
     /// [`BrokerError::Transaction`], or why this node cannot append.
     pub async fn append(
         &self,
-        client: &impl Client,
+        client: &impl AppendingClient,
         (transactional_id, enlists): (&str, bool),
         append: Append,
     ) -> Result<Appended, BrokerError> {

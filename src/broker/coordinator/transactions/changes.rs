@@ -4,7 +4,9 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use futures_lite::future;
-use millrace_cluster::transaction::{Producer, Request, Step, TransactionError, TransactionState, records};
+use millrace_cluster::transaction::{
+    Producer, TransactionError, TransactionRequest, TransactionState, TransactionStep, records,
+};
 use millrace_engine::{ProducerId, host::Host, kafka_batch::NewRecord, sync::concurrently};
 
 use super::{Ids, Machine, Transactions, unclean};
@@ -37,7 +39,11 @@ impl<P: Platform> Drop for Writing<'_, P> {
 }
 
 impl<P: Platform> Transactions<P> {
-    pub(super) async fn carry_out(self: &Rc<Self>, id: &str, request: &Request) -> Result<Producer, TransactionError> {
+    pub(super) async fn carry_out(
+        self: &Rc<Self>,
+        id: &str,
+        request: &TransactionRequest,
+    ) -> Result<Producer, TransactionError> {
         let context = &self.replication.context;
         let until = context.host.uptime() + WAIT_MAX;
         let noted = unclean::with_elections(request, &context.view().image);
@@ -55,16 +61,16 @@ impl<P: Platform> Transactions<P> {
             })?;
             let first = abort.as_ref().map_or(request, |abort| &abort.request);
             let step = ids.with(|machine, now| machine.state.handle(id, first, given, now));
-            if let (Err(TransactionError::NoRoom), Request::Init { user, .. }) = (&step, request) {
+            if let (Err(TransactionError::NoRoom), TransactionRequest::Init { user, .. }) = (&step, request) {
                 self.make_room(id, user, until).await?;
                 unused_id = given;
                 continue;
             }
             match step? {
-                Step::Respond(producer) => return Ok(producer),
-                Step::NeedsProducerId => unused_id = Some(self.unused_producer_id().await?),
-                Step::Wait => self.wait_idle(&ids, id, until).await?,
-                Step::Write { value, then } => {
+                TransactionStep::Respond(producer) => return Ok(producer),
+                TransactionStep::NeedsProducerId => unused_id = Some(self.unused_producer_id().await?),
+                TransactionStep::Wait => self.wait_idle(&ids, id, until).await?,
+                TransactionStep::Write { value, then } => {
                     self.write(&ids, id, value).await?;
                     if let Some(abort) = abort {
                         abort.log(id);
@@ -153,15 +159,15 @@ impl<P: Platform> Transactions<P> {
             let is_open = |m: &Machine| m.state.get(id).is_some_and(|t| t.state == TransactionState::Ongoing);
             let times_out = ids.look(is_open);
             match ids.with(|machine, now| machine.state.handle_due(id, unused_id.take(), now)) {
-                Some(Step::NeedsProducerId) => unused_id = Some(self.unused_producer_id().await?),
-                Some(Step::Write { value, .. }) => {
+                Some(TransactionStep::NeedsProducerId) => unused_id = Some(self.unused_producer_id().await?),
+                Some(TransactionStep::Write { value, .. }) => {
                     self.write(ids, id, value).await?;
                     if times_out {
                         tracing::info!(transactional_id = ?id, "aborted a transaction after its timeout");
                     }
                     return Ok(());
                 }
-                Some(Step::Respond(_) | Step::Wait) | None => return Ok(()),
+                Some(TransactionStep::Respond(_) | TransactionStep::Wait) | None => return Ok(()),
             }
         }
     }

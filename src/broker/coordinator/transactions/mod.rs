@@ -20,7 +20,9 @@ use std::{cell::OnceCell, rc::Rc};
 use futures_lite::future::BoxedLocal;
 use millrace_cluster::{
     metadata::Image,
-    transaction::{Coordinator, Filter, Producer, Request, Totals, Transaction, TransactionConfig, TransactionError},
+    transaction::{
+        Coordinator, Filter, Producer, Totals, Transaction, TransactionConfig, TransactionError, TransactionRequest,
+    },
 };
 use millrace_engine::{LeaderEpoch, PartitionKey, ProducerId, host::Host, kafka_batch::Marker};
 
@@ -163,7 +165,7 @@ impl<P: Platform> Transactions<P> {
     /// # Errors
     /// The coordinator is unavailable, the producer is fenced, the id's state does not allow the
     /// request, or a limit is reached.
-    pub async fn handle(self: &Rc<Self>, id: &str, request: &Request) -> Result<Producer, TransactionError> {
+    pub async fn handle(self: &Rc<Self>, id: &str, request: &TransactionRequest) -> Result<Producer, TransactionError> {
         let handled = self.carry_out(id, request).await;
         if let Err(error @ (TransactionError::NoRoom | TransactionError::TooManyPartitions)) = handled
             && let Some(before) = self.no_room.note()

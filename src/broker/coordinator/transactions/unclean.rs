@@ -7,7 +7,7 @@
 
 use millrace_cluster::{
     metadata::Image,
-    transaction::{Request, Transaction, TransactionError, TransactionState},
+    transaction::{Transaction, TransactionError, TransactionRequest, TransactionState},
 };
 use millrace_engine::{PartitionKey, host::Host, kafka_batch::Outcome};
 
@@ -15,8 +15,8 @@ use crate::shard::context::Context;
 
 /// Adds each partition's last unclean election to a request that enlists partitions. `None` if the
 /// request needs no change.
-pub(super) fn with_elections(request: &Request, image: &Image) -> Option<Request> {
-    let Request::Enlist {
+pub(super) fn with_elections(request: &TransactionRequest, image: &Image) -> Option<TransactionRequest> {
+    let TransactionRequest::Enlist {
         producer,
         partitions,
         bumps_epoch,
@@ -24,7 +24,7 @@ pub(super) fn with_elections(request: &Request, image: &Image) -> Option<Request
     else {
         return None;
     };
-    Some(Request::Enlist {
+    Some(TransactionRequest::Enlist {
         producer: *producer,
         partitions: partitions.with_unclean_elections(image)?,
         bumps_epoch: *bumps_epoch,
@@ -33,7 +33,7 @@ pub(super) fn with_elections(request: &Request, image: &Image) -> Option<Request
 
 /// An abort that runs before a requested commit. The commit then fails as it does after a timeout.
 pub(super) struct Abort {
-    pub(super) request: Request,
+    pub(super) request: TransactionRequest,
     partition: PartitionKey,
 }
 
@@ -43,10 +43,10 @@ pub(super) struct Abort {
 /// [`TransactionError::Loading`] while this node could have missed an election.
 pub(super) fn abort(
     current: &Transaction,
-    request: &Request,
+    request: &TransactionRequest,
     context: &Context<impl Host>,
 ) -> Result<Option<Abort>, TransactionError> {
-    let Request::End { producer, outcome, .. } = *request else {
+    let TransactionRequest::End { producer, outcome, .. } = *request else {
         return Ok(None);
     };
     if outcome != Outcome::Commit || current.state != TransactionState::Ongoing || current.producer != producer {
@@ -55,7 +55,7 @@ pub(super) fn abort(
     let image = &context.view().image;
     if let Some(partition) = current.partitions.find_unclean(image) {
         // The producer needs a new epoch, because its sequence numbers may be ahead of the log.
-        let request = Request::End {
+        let request = TransactionRequest::End {
             producer,
             outcome: Outcome::Abort,
             bumps_epoch: true,

@@ -16,7 +16,7 @@ use super::{
     files, stamp,
 };
 use crate::{
-    data_dir::identity::{self, HALF_WRITTEN, Stored},
+    data_dir::identity::{self, HALF_WRITTEN, StoredIdentity},
     host::doctor::PROBE,
 };
 
@@ -36,7 +36,7 @@ pub(super) struct Owner {
 }
 
 impl Owner {
-    pub(super) fn of(data: &Stored) -> Self {
+    pub(super) fn of(data: &StoredIdentity) -> Self {
         Self {
             directory_id: data.directory_id.to_string(),
             node_id: data.node_id.0,
@@ -88,7 +88,7 @@ fn is_same(a: &Path, b: &Path) -> bool {
 }
 
 /// The absolute path of the folder that the setting names.
-pub(super) fn resolve(data: &Stored, setting: &Path) -> Result<PathBuf, JournalDirError> {
+pub(super) fn resolve(data: &StoredIdentity, setting: &Path) -> Result<PathBuf, JournalDirError> {
     let dir = match setting.canonicalize() {
         Err(error) if error.kind() == ErrorKind::NotFound => match data.journal.dir.as_deref() == Some(setting) {
             true => Err(JournalDirError::Missing { dir: setting.into() }),
@@ -108,7 +108,7 @@ pub(super) fn resolve(data: &Stored, setting: &Path) -> Result<PathBuf, JournalD
 /// The folder that must hold the journal now; `None` for the data folder. A stamped journal at the
 /// `wanted` place is one whose disk is mounted elsewhere, or a copy that the operator has made. A copy
 /// may lack the last records, so it counts only if the recorded folder is known not to be the journal.
-pub(super) fn current(data: &Stored, wanted: Option<&Path>) -> Option<PathBuf> {
+pub(super) fn current(data: &StoredIdentity, wanted: Option<&Path>) -> Option<PathBuf> {
     let recorded = data.journal.dir.as_deref()?;
     let may_be_there = || matches!(check_own(data, recorded), Ok(()) | Err(JournalDirError::Io { .. }));
     let stamped = wanted.filter(|dir| dir.join(stamp::FILE).exists() && (is_same(dir, recorded) || !may_be_there()));
@@ -117,7 +117,7 @@ pub(super) fn current(data: &Stored, wanted: Option<&Path>) -> Option<PathBuf> {
 
 /// Fails unless `dir` holds this data folder's journal, or a copy from the same time. Returns where
 /// the data folder was when it last used the journal.
-pub(super) fn check_pair(data: &Stored, dir: &Path) -> Result<PathBuf, JournalDirError> {
+pub(super) fn check_pair(data: &StoredIdentity, dir: &Path) -> Result<PathBuf, JournalDirError> {
     let missing = || JournalDirError::Missing { dir: dir.to_owned() };
     let last_path = Owner::read(dir)?.ok_or_else(missing)?.check(dir, data.directory_id)?;
     if !layout::journal_dir(dir).is_dir() {
@@ -128,9 +128,9 @@ pub(super) fn check_pair(data: &Stored, dir: &Path) -> Result<PathBuf, JournalDi
 }
 
 /// Fails unless a broker may write the journal in `dir`.
-pub(super) fn check_own(data: &Stored, dir: &Path) -> Result<(), JournalDirError> {
+pub(super) fn check_own(data: &StoredIdentity, dir: &Path) -> Result<(), JournalDirError> {
     let last_path = check_pair(data, dir)?;
-    let uses_it = |other: Stored| other.journal.dir.is_some_and(|of_other| is_same(&of_other, dir));
+    let uses_it = |other: StoredIdentity| other.journal.dir.is_some_and(|of_other| is_same(&of_other, dir));
     if !is_same(&last_path, &data.dir) && identity::stored(&last_path).is_some_and(uses_it) {
         return Err(JournalDirError::Shared {
             dir: dir.to_owned(),
@@ -145,7 +145,7 @@ pub(super) fn check_own(data: &Stored, dir: &Path) -> Result<(), JournalDirError
 }
 
 /// Fails unless `dir` is empty, or has only a copy of this data folder's journal that was never used.
-fn check_target(data: &Stored, dir: &Path) -> Result<(), JournalDirError> {
+fn check_target(data: &StoredIdentity, dir: &Path) -> Result<(), JournalDirError> {
     if let Some(owner) = Owner::read(dir)? {
         owner.check(dir, data.directory_id)?;
         return match dir.join(stamp::FILE).exists() {
@@ -170,14 +170,14 @@ fn check_target(data: &Stored, dir: &Path) -> Result<(), JournalDirError> {
 }
 
 /// Where the journals are copied to on their way to the folder `wanted`, or into the data folder.
-pub(super) fn copy_path(data: &Stored, wanted: Option<&Path>) -> PathBuf {
+pub(super) fn copy_path(data: &StoredIdentity, wanted: Option<&Path>) -> PathBuf {
     wanted.map_or_else(|| data.dir.join(COPY), layout::journal_dir)
 }
 
 /// Fails unless a broker can start with its journal in `wanted`, when it is in `current` now. `None`
 /// stands for the data folder.
 pub(super) fn check_start(
-    data: &Stored,
+    data: &StoredIdentity,
     current: Option<&Path>,
     wanted: Option<&Path>,
     sizes: JournalSizes,

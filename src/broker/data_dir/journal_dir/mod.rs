@@ -44,7 +44,7 @@ use self::{
     stamp::Stamps,
 };
 use super::{
-    identity::{self, HALF_WRITTEN, Identity, JournalRecord, Stored, Undo, WATCH_PAUSE},
+    identity::{self, HALF_WRITTEN, Identity, JournalRecord, StoredIdentity, Undo, WATCH_PAUSE},
     power_loss,
 };
 
@@ -350,7 +350,7 @@ pub(crate) fn examine(
     setting: Option<&Path>,
     sizes: JournalSizes,
 ) -> Result<Option<String>, JournalDirError> {
-    let data = identity::stored(data_dir).unwrap_or_else(|| Stored::new(data_dir));
+    let data = identity::stored(data_dir).unwrap_or_else(|| StoredIdentity::new(data_dir));
     let wanted = setting.map(|dir| checks::resolve(&data, dir)).transpose()?;
     if data.journal.moved_from.is_some() {
         return Err(JournalDirError::Moving);

@@ -14,12 +14,12 @@ pub struct TokenKeys {
     expected: Expected,
     /// Tokens issued for other applications are accepted, too.
     takes_any_audience: bool,
-    source: Source,
+    source: KeysOrigin,
 }
 
 /// Where the keys are from.
 #[derive(Debug)]
-enum Source {
+enum KeysOrigin {
     File(PathBuf, Reloaded<KeySet>),
     Provider(ProviderKeys),
 }
@@ -76,10 +76,10 @@ impl TokenKeys {
         let source = if let Some(path) = path_of(url) {
             let path = PathBuf::from(path);
             let keys = Reloaded::new("keys of the identity provider", vec![path.clone()], || read(&path))?;
-            Source::File(path, keys)
+            KeysOrigin::File(path, keys)
         } else if url.starts_with("https://") {
             let refresh = settings.sasl_oauthbearer_jwks_endpoint_refresh;
-            Source::Provider(ProviderKeys::fetch_from(url, refresh)?)
+            KeysOrigin::Provider(ProviderKeys::fetch_from(url, refresh)?)
         } else {
             return Err("OAUTHBEARER needs the keys of the identity provider: set \
                         sasl.oauthbearer.jwks.endpoint.url to the https:// address of its JWKS, or to file:///PATH"
@@ -106,8 +106,8 @@ impl TokenKeys {
     /// The token is malformed, its signature matches no known key, or a claim is not accepted.
     pub fn check(&self, token: &str, now_s: i64) -> Result<Bearer, TokenError> {
         let keys = match &self.source {
-            Source::File(path, keys) => keys.current(|| read(path)),
-            Source::Provider(keys) => keys.known(),
+            KeysOrigin::File(path, keys) => keys.current(|| read(path)),
+            KeysOrigin::Provider(keys) => keys.known(),
         };
         match self.takes_any_audience {
             true => token::check_for_any_audience(token, &keys, &self.expected, now_s),
@@ -119,8 +119,8 @@ impl TokenKeys {
     /// one. Returns whether there may be any.
     pub async fn fetch_again(&self) -> bool {
         match &self.source {
-            Source::File(..) => false,
-            Source::Provider(keys) => keys.fetch_again().await,
+            KeysOrigin::File(..) => false,
+            KeysOrigin::Provider(keys) => keys.fetch_again().await,
         }
     }
 }

@@ -12,8 +12,8 @@ use millrace_net::{address, kafka::errors::ResponseError};
 use super::repeats::{self, Repeats};
 use crate::{
     config::{
-        self, GroupSources, Kind, StaticSettings, check_defaults,
-        tables::{Entry, Scope, broker_settings, group_settings, topic_settings},
+        self, GroupSources, StaticSettings, ValueKind, check_defaults,
+        tables::{Scope, SettingRow, broker_settings, group_settings, topic_settings},
     },
     kafka::{
         errors::Failure,
@@ -55,7 +55,7 @@ pub(crate) const SOURCE_GROUP: i8 = 8;
 #[derive(Clone, Debug)]
 pub struct Effective {
     /// Its entry in the registry.
-    pub entry: &'static Entry,
+    pub entry: &'static SettingRow,
     /// Effective value.
     pub value: String,
     /// One of the `SOURCE_` constants.
@@ -84,7 +84,7 @@ pub fn topic_entries(
     resource: &ConfigResource,
     node: Option<NodeId>,
 ) -> Vec<Effective> {
-    let effective = |entry: &'static Entry| {
+    let effective = |entry: &'static SettingRow| {
         let own = image.config(resource, entry.name);
         inherited(settings, image, node, entry, own.map(|v| (v.to_owned(), SOURCE_TOPIC)))
     };
@@ -95,7 +95,7 @@ pub fn topic_entries(
 #[must_use]
 pub(crate) fn group_entries(shared: &Shared, image: &Image, group: &str) -> Vec<Effective> {
     let sources = group_sources(shared, image, group);
-    let effective = |entry: &'static Entry| {
+    let effective = |entry: &'static SettingRow| {
         let own = sources.own_value(entry).map(|value| (value, SOURCE_GROUP));
         inherited(sources.given, image, Some(sources.node), entry, own)
     };
@@ -117,7 +117,7 @@ fn inherited(
     settings: &StaticSettings,
     image: &Image,
     node: Option<NodeId>,
-    entry: &'static Entry,
+    entry: &'static SettingRow,
     own: Option<(String, i8)>,
 ) -> Effective {
     let mut synonyms = Vec::from_iter(own.map(|(value, source)| (entry.name, value, source)));
@@ -142,7 +142,7 @@ fn inherited(
 }
 
 /// Settings that Kafka's tools look for, which Millrace has under other names.
-static DERIVED: [Entry; 5] = [
+static DERIVED: [SettingRow; 5] = [
     derived(
         "advertised.listeners",
         "Addresses that clients are told to connect to, from `advertise`.",
@@ -156,10 +156,10 @@ static DERIVED: [Entry; 5] = [
     ),
 ];
 
-const fn derived(name: &'static str, doc: &'static str) -> Entry {
-    Entry {
+const fn derived(name: &'static str, doc: &'static str) -> SettingRow {
+    SettingRow {
         name,
-        kind: Kind::Text,
+        kind: ValueKind::Text,
         default: "",
         scope: Scope::Broker { dynamic: false },
         group: "",

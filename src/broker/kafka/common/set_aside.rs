@@ -64,7 +64,7 @@ impl Listing {
 }
 
 impl Listed {
-    fn of(entry: &set_aside::Entry) -> Self {
+    fn of(entry: &set_aside::SetAsideRecords) -> Self {
         Self {
             topic: entry.topic.clone(),
             partition: entry.key.partition,

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 
 use bytestring::ByteString;
-use millrace_cluster::transaction::{Producer, Request, TransactionError};
+use millrace_cluster::transaction::{Producer, TransactionError, TransactionRequest};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -55,7 +55,7 @@ pub(crate) async fn on_coordinator<P: NodePlatform, T: Send + 'static>(
 pub async fn handle(
     service: &Rc<Service<impl NodePlatform>>,
     id: ByteString,
-    request: Request,
+    request: TransactionRequest,
     knows_fenced: bool,
 ) -> Result<Producer, ResponseError> {
     let handled = on_coordinator(service, id, async move |transactions, id| {

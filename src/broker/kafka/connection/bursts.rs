@@ -19,7 +19,7 @@ use crate::{
     kafka::{
         handlers::produce::{
             Prepared,
-            burst::{Burst, Kind},
+            burst::{Burst, BurstKind},
         },
         limits::request_memory::RequestPermit,
         service::{Service, admission::Admitted},
@@ -64,11 +64,11 @@ pub(super) fn submit(
 }
 
 /// Leaves the first burst in `requests`, and returns the others.
-fn split_off<T>(requests: &mut Vec<T>, kind_of: impl Fn(&T) -> Kind) -> Vec<Vec<T>> {
+fn split_off<T>(requests: &mut Vec<T>, kind_of: impl Fn(&T) -> BurstKind) -> Vec<Vec<T>> {
     if (requests.windows(2)).all(|pair| kind_of(&pair[0]).shares_burst_with(&kind_of(&pair[1]))) {
         return Vec::new();
     }
-    let mut bursts: Vec<(Kind, Vec<T>)> = Vec::new();
+    let mut bursts: Vec<(BurstKind, Vec<T>)> = Vec::new();
     for request in std::mem::take(requests) {
         let kind = kind_of(&request);
         let latest = (bursts.iter_mut().rev()).find(|(other, _)| other.may_share_partitions_with(&kind));
@@ -115,14 +115,14 @@ mod tests {
     use super::*;
     use crate::{kafka::handlers::produce::burst::Awaited, partitions::Wait};
 
-    fn bursts(kinds: &[Kind]) -> Vec<Vec<usize>> {
+    fn bursts(kinds: &[BurstKind]) -> Vec<Vec<usize>> {
         let mut first = Vec::from_iter(0..kinds.len());
         let others = split_off(&mut first, |index| kinds[*index]);
         [vec![first], others].concat()
     }
 
-    fn plain(shard: Option<usize>) -> Kind {
-        Kind {
+    fn plain(shard: Option<usize>) -> BurstKind {
+        BurstKind {
             shard,
             wait: Wait::Durable,
             awaited: Awaited::Disk,
@@ -136,10 +136,10 @@ mod tests {
     }
 
     /// Partition `n` is on shard `n % 3`.
-    fn replicated(partition: usize) -> Kind {
+    fn replicated(partition: usize) -> BurstKind {
         let (topic, shard, partition) = (uuid::Uuid::nil(), Some(partition % 3), partition as u32);
         let awaited = Awaited::Followers(PartitionKey { topic, partition });
-        Kind {
+        BurstKind {
             awaited,
             ..plain(shard)
         }
@@ -150,13 +150,13 @@ mod tests {
         assert_eq!(bursts(&[0, 3, 0, 3].map(replicated)), [[0, 2], [1, 3]]);
     }
 
-    fn any_kind() -> impl Strategy<Value = Kind> {
+    fn any_kind() -> impl Strategy<Value = BurstKind> {
         let plain = || prop::option::of(0_usize..3).prop_map(plain);
         prop_oneof![
             3 => plain(),
             3 => (0_usize..6).prop_map(replicated),
-            1 => plain().prop_map(|kind| Kind { wait: Wait::No, ..kind }),
-            1 => plain().prop_map(|kind| Kind { awaited: Awaited::Other, ..kind }),
+            1 => plain().prop_map(|kind| BurstKind { wait: Wait::No, ..kind }),
+            1 => plain().prop_map(|kind| BurstKind { awaited: Awaited::Other, ..kind }),
         ]
     }
 
@@ -170,8 +170,8 @@ mod tests {
             }
             for partition in 0..6 {
                 let concerns = |index: &usize| match kinds[*index] {
-                    Kind { awaited: Awaited::Followers(key), .. } => key.partition as usize == partition,
-                    Kind { shard, .. } => shard.is_none_or(|own| own == partition % 3),
+                    BurstKind { awaited: Awaited::Followers(key), .. } => key.partition as usize == partition,
+                    BurstKind { shard, .. } => shard.is_none_or(|own| own == partition % 3),
                 };
                 let order = bursts.concat().into_iter().filter(concerns);
                 prop_assert!(order.eq((0..kinds.len()).filter(concerns)));

@@ -48,15 +48,15 @@ pub(super) fn produced(
     service: &Service<impl NodePlatform>,
     version: i16,
     id: i32,
-    outcome: h::produce::Outcome,
+    outcome: h::produce::ProduceOutcome,
 ) -> Reply {
     match outcome {
-        h::produce::Outcome::Answer(response) => {
+        h::produce::ProduceOutcome::Answer(response) => {
             let encoded = envelope::encode::<ProduceRequest>(&response, version, id);
             Reply::encoded(service, Api::Produce, encoded, Reply::Bytes)
         }
-        h::produce::Outcome::Silent => Reply::Nothing,
-        h::produce::Outcome::Close => Reply::Close,
+        h::produce::ProduceOutcome::Silent => Reply::Nothing,
+        h::produce::ProduceOutcome::Close => Reply::Close,
     }
 }
 

@@ -60,7 +60,7 @@ const SHOWN_MAX: usize = 100;
 /// Longest time of a token that counts, s: a year.
 const TOKEN_S_MAX: i64 = 365 * 24 * 3_600;
 
-enum State {
+enum LoginState {
     /// Nothing was agreed on since the last log-in.
     Begin,
     /// The client has chosen a mechanism.
@@ -79,7 +79,7 @@ enum State {
 pub struct Login {
     /// Mechanisms that the listener offers; none if its clients do not log in.
     offered: Vec<SaslMechanism>,
-    state: State,
+    state: LoginState,
     /// Tokens come without headers, as after SaslHandshake 0.
     has_bare_tokens: bool,
     /// Checks tokens, if the listener offers that.
@@ -102,7 +102,7 @@ pub struct Login {
 }
 
 /// What becomes of a request.
-pub enum Step {
+pub enum LoginStep {
     /// It is handled as any other.
     PassOn,
     /// This is the response.
@@ -188,7 +188,7 @@ impl Login {
             max_reauth: security.max_reauth,
             max_reauth_of_offered: offered.iter().map(|m| security.max_reauth_of(*m)).collect(),
             offered,
-            state: State::Begin,
+            state: LoginState::Begin,
             has_bare_tokens: false,
             user: None,
             expires: None,
@@ -225,7 +225,7 @@ impl Login {
         service: &Rc<Service<impl NodePlatform>>,
         request: &Decoded,
         access: &Access,
-    ) -> Step {
+    ) -> LoginStep {
         let is_offered = !self.offered.is_empty();
         let (version, id) = (request.version, request.correlation_id);
         match &request.body {
@@ -237,9 +237,9 @@ impl Login {
                 let reply = Reply::encoded(service, Api::SaslHandshake, encoded, Reply::Bytes);
                 if is_refused && is_offered {
                     let name: String = asked.mechanism.chars().take(SHOWN_MAX).collect();
-                    return Step::End(reply, format!("SASL mechanism {name:?} is not enabled"));
+                    return LoginStep::End(reply, format!("SASL mechanism {name:?} is not enabled"));
                 }
-                Step::Answer(reply)
+                LoginStep::Answer(reply)
             }
             Body::SaslAuthenticate(asked) => {
                 let result = self.authenticate(service, asked.auth_bytes.clone(), access).await;
@@ -266,12 +266,12 @@ impl Login {
                 let encoded = envelope::encode::<SaslAuthenticateRequest>(&response, version, id);
                 let reply = Reply::encoded(service, Api::SaslAuthenticate, encoded, Reply::Bytes);
                 match result {
-                    Ok(_) => Step::Answer(reply),
-                    Err(refused) => Step::End(reply, refused.to_string()),
+                    Ok(_) => LoginStep::Answer(reply),
+                    Err(refused) => LoginStep::End(reply, refused.to_string()),
                 }
             }
-            Body::ApiVersions(_) => Step::PassOn,
-            _ if self.is_awaited() => Step::End(
+            Body::ApiVersions(_) => LoginStep::PassOn,
+            _ if self.is_awaited() => LoginStep::End(
                 Reply::Nothing,
                 format!(
                     "a {:?} request came before the log-in: set the client's security.protocol and sasl.mechanism",
@@ -281,11 +281,11 @@ impl Login {
             _ if self.expires.is_some_and(|at| service.context.now() > at) => {
                 let reason = "the client's token or ticket has expired, or connections.max.reauth.ms is over, and it \
                               did not log in again";
-                Step::End(Reply::Nothing, reason.into())
+                LoginStep::End(Reply::Nothing, reason.into())
             }
             _ => match access.revocation(&service.context) {
-                Some(reason) => Step::End(Reply::Nothing, reason.into()),
-                None => Step::PassOn,
+                Some(reason) => LoginStep::End(Reply::Nothing, reason.into()),
+                None => LoginStep::PassOn,
             },
         }
     }
@@ -293,7 +293,7 @@ impl Login {
     /// Whether the next frame is a token without a header.
     #[must_use]
     pub(crate) fn awaits_bare_token(&self) -> bool {
-        self.has_bare_tokens && !matches!(self.state, State::Begin)
+        self.has_bare_tokens && !matches!(self.state, LoginState::Begin)
     }
 
     /// Handles such a token. Returns the response frame, or nothing at the end of a Kerberos login:
@@ -307,12 +307,12 @@ impl Login {
         token: Bytes,
         access: &Access,
     ) -> Result<BytesMut, String> {
-        let is_kerberos = matches!(self.state, State::TicketShown { .. });
+        let is_kerberos = matches!(self.state, LoginState::TicketShown { .. });
         let answer = self
             .authenticate(service, token, access)
             .await
             .map_err(|r| r.to_string())?;
-        if is_kerberos && matches!(self.state, State::Begin) {
+        if is_kerberos && matches!(self.state, LoginState::Begin) {
             return Ok(BytesMut::new());
         }
         let mut frame = BytesMut::with_capacity(4 + answer.len());
@@ -331,7 +331,7 @@ impl Login {
         let chosen = offered.iter().position(|m| m.name() == name);
         let error = match (chosen, offered.is_empty()) {
             (Some(index), _) => {
-                self.state = State::Chosen(offered[index]);
+                self.state = LoginState::Chosen(offered[index]);
                 self.max_reauth = self.max_reauth_of_offered[index];
                 None
             }
@@ -371,40 +371,40 @@ impl Login {
         let mut lifetime = Some(self.max_reauth).filter(|max| !max.is_zero());
         let mut delegated = None;
         let mut password = None;
-        let (user, answer) = match std::mem::replace(&mut self.state, State::Begin) {
-            State::Begin => return Err(Refused::new("SaslHandshake must come first")),
-            State::Chosen(SaslMechanism::Plain) => {
+        let (user, answer) = match std::mem::replace(&mut self.state, LoginState::Begin) {
+            LoginState::Begin => return Err(Refused::new("SaslHandshake must come first")),
+            LoginState::Chosen(SaslMechanism::Plain) => {
                 let turn = self.turn(service).await?;
                 let (user, used) = check_plain(service, self.users.as_deref(), &token, turn).await?;
                 password = used;
                 (user, Bytes::new())
             }
-            State::Chosen(SaslMechanism::OauthBearer) => {
+            LoginState::Chosen(SaslMechanism::OauthBearer) => {
                 match self.check_token(service, &token, self.turn(service).await?).await {
                     Ok((user, left)) => {
                         lifetime = Some(lifetime.map_or(left, |max| max.min(left)));
                         (user, Bytes::new())
                     }
                     Err(error) => {
-                        self.state = State::TokenRefused(error);
+                        self.state = LoginState::TokenRefused(error);
                         return Ok(Bytes::from_static(br#"{"status":"invalid_token"}"#));
                     }
                 }
             }
-            State::TokenRefused(error) => return Err(Refused::new(error)),
-            State::Chosen(SaslMechanism::Gssapi) => {
+            LoginState::TokenRefused(error) => return Err(Refused::new(error)),
+            LoginState::Chosen(SaslMechanism::Gssapi) => {
                 let begin = move |kerberos: &Kerberos| kerberos.begin(&token);
                 let (acceptance, answer) = self.ask_kerberos(service, begin).await?;
                 let expires = service.context.now() + acceptance.lifetime();
-                self.state = State::TicketShown { acceptance, expires };
+                self.state = LoginState::TicketShown { acceptance, expires };
                 return Ok(answer.into());
             }
-            State::TicketShown {
+            LoginState::TicketShown {
                 mut acceptance,
                 expires,
             } => {
                 if let Some(offer) = acceptance.pending_offer(&token).map_err(KerberosError::from)? {
-                    self.state = State::TicketShown { acceptance, expires };
+                    self.state = LoginState::TicketShown { acceptance, expires };
                     return Ok(offer.into());
                 }
                 let finish = move |kerberos: &Kerberos| kerberos.finish(acceptance, &token);
@@ -416,14 +416,14 @@ impl Login {
                 lifetime = lifetime.or(Some(left.max(Duration::from_secs(1))));
                 (user, Bytes::new())
             }
-            State::Chosen(mechanism @ (SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512)) => {
+            LoginState::Chosen(mechanism @ (SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512)) => {
                 let mechanism = match mechanism {
                     SaslMechanism::ScramSha512 => ScramMechanism::Sha512,
                     _ => ScramMechanism::Sha256,
                 };
                 return self.begin_scram(service, mechanism, &token).await;
             }
-            State::Proving(exchange, used) => {
+            LoginState::Proving(exchange, used) => {
                 let (user, answer) = exchange.finish(&token)?;
                 if !used.is_in(&service.context.image()) {
                     return Err(ScramError::Denied.into());
@@ -431,7 +431,7 @@ impl Login {
                 password = Some(used);
                 (user, answer.into())
             }
-            State::ProvingToken(exchange) => {
+            LoginState::ProvingToken(exchange) => {
                 let (id, answer) = exchange.finish(&token)?;
                 let valid = find_token(service, &id).await?;
                 lifetime = Some(lifetime.map_or(valid.left, |max| max.min(valid.left)));
@@ -474,7 +474,7 @@ impl Login {
                 }
             };
             let (exchange, answer) = Exchange::begin(mechanism, message, &nonce, find)?;
-            self.state = State::Proving(exchange, used.expect("an exchange begins with its user's credential"));
+            self.state = LoginState::Proving(exchange, used.expect("an exchange begins with its user's credential"));
             return Ok(answer.into());
         };
         let secret = delegation::secret(&service.context).ok_or_else(|| Refused::new(DelegationError::Disabled))?;
@@ -483,7 +483,7 @@ impl Login {
         let derive = move || delegation::credential(&secret, &id, mechanism);
         let credential = service.context.host.spawn_blocking(derive).await;
         let (exchange, answer) = Exchange::begin(mechanism, message, &nonce, |_| credential)?;
-        self.state = State::ProvingToken(exchange);
+        self.state = LoginState::ProvingToken(exchange);
         Ok(answer.into())
     }
 

@@ -21,7 +21,7 @@ use millrace_net::{
 
 use super::{
     bursts, dispatch,
-    login::{Login, Step},
+    login::{Login, LoginStep},
     pushes,
     responses::{ReplySlot, Responses},
     slow_requests::Stages,
@@ -245,13 +245,13 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
     /// Lets the login see a request. Returns false if the login has responded to it.
     async fn screen(&mut self, request: &Decoded, slot: &ReplySlot) -> io::Result<bool> {
         match self.login.screen(self.service, request, &self.peer.access).await {
-            Step::PassOn => Ok(true),
-            Step::Answer(reply) => {
+            LoginStep::PassOn => Ok(true),
+            LoginStep::Answer(reply) => {
                 self.responses.pushes.allow_until(self.login.expires());
                 self.responses.fill(slot, reply);
                 Ok(false)
             }
-            Step::End(reply, reason) => {
+            LoginStep::End(reply, reason) => {
                 self.responses.fill(slot, reply);
                 Err(self.refuse_login(reason))
             }

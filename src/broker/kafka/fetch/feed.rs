@@ -63,7 +63,7 @@ impl Push {
 
 /// What a feed knows of a partition besides its next read.
 #[derive(Clone, Copy, Default)]
-struct Progress {
+struct PartitionProgress {
     /// High watermark and log start offset in the partition's last push. The last stable offset
     /// moves only with one of them.
     told: Option<(Offset, Offset)>,
@@ -82,7 +82,7 @@ pub(crate) struct Feed {
     /// Shared with a wait on another shard.
     reads: Arc<Vec<Read>>,
     /// One for each of `reads`.
-    progress: Vec<Progress>,
+    progress: Vec<PartitionProgress>,
     order: ReadOrder,
     /// The metadata under which all partitions were last found readable.
     checked: Weak<View>,
@@ -98,7 +98,7 @@ impl Feed {
             shard,
             isolation,
             presence,
-            progress: vec![Progress::default(); reads.len()],
+            progress: vec![PartitionProgress::default(); reads.len()],
             reads: Arc::new(reads),
             order: ReadOrder::default(),
             checked: Weak::new(),

@@ -11,11 +11,11 @@ use crate::{
     hangups::Hangup,
     kafka::service::{Service, sessions::Partitions},
     node::services::NodePlatform,
-    partitions::{self, Given, Isolation, More, Read, Sharing, Together, Waiting},
+    partitions::{self, FetchWait, Given, Isolation, More, Read, Sharing, Together},
     replication::services::LinuxQuic,
     router::{Stopping, by_shard},
     shard::view::{View, check_epoch},
-    tiering::reads::reader::Reader,
+    tiering::reads::reader::StoreReader,
 };
 
 /// Pause before a partition that this node leads, but that its shard did not have, is read again.
@@ -49,7 +49,7 @@ pub type Outcomes = Vec<Result<Given, BrokerError>>;
 pub(super) type Results = Vec<Result<Given<Served>, BrokerError>>;
 
 /// Reads on one shard, with the positions of their partitions in the request.
-struct Part {
+struct ShardReads {
     shard: usize,
     places: Arc<[usize]>,
     reads: Arc<[Read]>,
@@ -61,11 +61,11 @@ pub struct Reads<'a, P: NodePlatform = LinuxQuic> {
     partitions: Partitions,
     asked: Asked,
     isolation: Isolation,
-    reader: Reader,
+    reader: StoreReader,
     sharing: Sharing,
     view: Arc<View>,
     /// The first one is chosen at random, so that each has its turn.
-    parts: Vec<Part>,
+    parts: Vec<ShardReads>,
     /// One for each of `partitions`, or none.
     marks: Arc<[Mark]>,
     /// The response has no records yet, so the first batch may exceed all limits (KIP-74).
@@ -73,7 +73,7 @@ pub struct Reads<'a, P: NodePlatform = LinuxQuic> {
 }
 
 /// Ends the waits on all shards when it is dropped.
-struct Cancelling(Vec<Arc<Waiting>>);
+struct Cancelling(Vec<Arc<FetchWait>>);
 
 impl Drop for Cancelling {
     fn drop(&mut self) {
@@ -90,7 +90,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
             partitions,
             asked,
             isolation: Isolation::Uncommitted,
-            reader: Reader::Broker,
+            reader: StoreReader::Broker,
             sharing: Sharing::InOrder,
             view: service.context.view(),
             parts: Vec::new(),
@@ -108,7 +108,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
     }
 
     /// Reads with this reader's share of the object store.
-    pub(super) fn of(self, reader: Reader) -> Self {
+    pub(super) fn of(self, reader: StoreReader) -> Self {
         Self { reader, ..self }
     }
 
@@ -138,7 +138,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
             let (shard, read) = self.resolve(place).ok()?;
             Some((place, shard, read))
         });
-        let parts = by_shard(reads).into_iter().map(|part| Part {
+        let parts = by_shard(reads).into_iter().map(|part| ShardReads {
             shard: part.shard,
             places: part.places.into(),
             reads: part.items.into(),
@@ -232,7 +232,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
         self.resolve(place).err().unwrap_or(BrokerError::UnknownPartition)
     }
 
-    async fn ask_all(&self, parts: &[Part], max_bytes: usize) -> Vec<Results> {
+    async fn ask_all(&self, parts: &[ShardReads], max_bytes: usize) -> Vec<Results> {
         let share = max_bytes / parts.len().max(1);
         let asked = parts
             .iter()
@@ -257,7 +257,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
     }
 
     /// Reads at most `room` bytes on one shard.
-    async fn ask(&self, part: &Part, room: usize, at_least_one: bool) -> Results {
+    async fn ask(&self, part: &ShardReads, room: usize, at_least_one: bool) -> Results {
         let (reads, isolation, reader) = (Arc::clone(&part.reads), self.isolation, self.reader.clone());
         let (places, marks) = (Arc::clone(&part.places), Arc::clone(&self.marks));
         let sharing = self.sharing;
@@ -296,7 +296,7 @@ impl<'a, P: NodePlatform> Reads<'a, P> {
             .parts
             .iter()
             .map(|part| {
-                let waiting = Arc::new(Waiting::new(Arc::clone(&together)));
+                let waiting = Arc::new(FetchWait::new(Arc::clone(&together)));
                 let (reads, there) = (Arc::clone(&part.reads), Arc::clone(&waiting));
                 let wait_there = move |service: Rc<Service<P>>| async move {
                     partitions::wait_for_bytes(&service.replication, &reads, time, there).await

@@ -23,7 +23,7 @@ pub(crate) type Outcome = Result<Given<Served>, BrokerError>;
 
 /// What is known of a partition at the offset that the client wants.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum State {
+pub(super) enum OffsetState {
     /// Nothing: it must be read.
     Unknown,
     /// Its read has failed, and is repeated for every response.
@@ -34,13 +34,13 @@ pub(super) enum State {
     Idle,
 }
 
-struct Entry {
+struct WatchedPartition {
     partition: SessionPartition,
     wanted: Wanted,
     is_wanted: bool,
     is_listed: bool,
     /// Holds at offset `next`.
-    state: State,
+    state: OffsetState,
     next: Offset,
     high_watermark: Offset,
     last_stable: Offset,
@@ -49,11 +49,11 @@ struct Entry {
     is_told: bool,
 }
 
-impl Entry {
-    fn state(&self) -> State {
+impl WatchedPartition {
+    fn state(&self) -> OffsetState {
         match self.wanted.offset == self.next {
             true => self.state,
-            false => State::Unknown,
+            false => OffsetState::Unknown,
         }
     }
 
@@ -85,7 +85,7 @@ pub(super) struct Listed {
 /// partitions out while they have records of them.
 #[derive(Default)]
 pub(super) struct Table {
-    entries: Vec<Entry>,
+    entries: Vec<WatchedPartition>,
     places: HashMap<SessionPartition, usize>,
     /// Places of the partitions that the next response may concern, in the order in which they are read.
     listed: Vec<usize>,
@@ -132,12 +132,12 @@ impl Table {
     fn place_of(&mut self, partition: SessionPartition, wanted: Wanted) -> usize {
         *self.places.entry(partition).or_insert_with_key(|partition| {
             self.bytes += ENTRY_BYTES + partition.topic.len();
-            self.entries.push(Entry {
+            self.entries.push(WatchedPartition {
                 partition: partition.clone(),
                 wanted,
                 is_wanted: false,
                 is_listed: false,
-                state: State::Unknown,
+                state: OffsetState::Unknown,
                 next: wanted.offset,
                 high_watermark: Offset(-1),
                 last_stable: Offset(-1),
@@ -152,7 +152,7 @@ impl Table {
         let entry = &mut self.entries[place];
         let epochs = |wanted: Wanted| (wanted.current_leader_epoch, wanted.last_fetched_epoch);
         if epochs(std::mem::replace(&mut entry.wanted, wanted)) != epochs(wanted) {
-            entry.state = State::Unknown;
+            entry.state = OffsetState::Unknown;
         }
         if !std::mem::replace(&mut entry.is_wanted, true) {
             entry.is_told = false;
@@ -178,8 +178,8 @@ impl Table {
     /// Notes that a partition may have changed since its last read.
     pub(super) fn note_changed(&mut self, place: usize) {
         let entry = &mut self.entries[place];
-        if entry.state != State::Failed {
-            entry.state = State::Unknown;
+        if entry.state != OffsetState::Failed {
+            entry.state = OffsetState::Unknown;
         }
         self.list(place);
     }
@@ -196,12 +196,12 @@ impl Table {
             let place = self.place_of(old.partition.clone(), old.wanted);
             self.want(place, old.wanted);
             let partition = old.partition.clone();
-            self.entries[place] = Entry { partition, ..*old };
+            self.entries[place] = WatchedPartition { partition, ..*old };
         }
     }
 
     /// The listed partitions that are in one of `states`, in their order.
-    pub(super) fn listed_in(&self, states: &[State]) -> Vec<Listed> {
+    pub(super) fn listed_in(&self, states: &[OffsetState]) -> Vec<Listed> {
         let all = self
             .listed
             .iter()
@@ -233,11 +233,11 @@ impl Table {
     }
 
     /// Notes the result of a read, whether or not it is sent. Returns the state after its records.
-    pub(super) fn note_read(&mut self, place: usize, outcome: &Outcome) -> State {
+    pub(super) fn note_read(&mut self, place: usize, outcome: &Outcome) -> OffsetState {
         let entry = &mut self.entries[place];
         entry.next = entry.wanted.offset;
         let Ok(given) = outcome else {
-            (entry.state, entry.is_told) = (State::Failed, false);
+            (entry.state, entry.is_told) = (OffsetState::Failed, false);
             return entry.state;
         };
         let offsets = (given.high_watermark, given.last_stable, given.log_start);
@@ -245,11 +245,11 @@ impl Table {
         (entry.high_watermark, entry.last_stable, entry.log_start) = offsets;
         entry.next = given.bytes.next_offset().unwrap_or(entry.next);
         entry.state = match given.more {
-            _ if given.diverging.is_some() || given.preferred.is_some() => State::Unknown,
-            More::None if entry.next >= given.high_watermark => State::Idle,
+            _ if given.diverging.is_some() || given.preferred.is_some() => OffsetState::Unknown,
+            More::None if entry.next >= given.high_watermark => OffsetState::Idle,
             // A transaction is open, or the records are being downloaded.
-            More::None => State::Unknown,
-            More::BesideOthers | More::BeyondItsOwn => State::Behind,
+            More::None => OffsetState::Unknown,
+            More::BesideOthers | More::BeyondItsOwn => OffsetState::Behind,
         };
         entry.state
     }
@@ -269,7 +269,7 @@ impl Table {
                 show(&entry.partition, outcome);
             }
             gave.extend(has_records.then_some(*place));
-            entry.is_listed = has_records || entry.state() != State::Idle;
+            entry.is_listed = has_records || entry.state() != OffsetState::Idle;
             entry.is_listed && !has_records
         });
         self.listed.append(&mut gave);

@@ -12,7 +12,7 @@ use millrace_engine::{sync::Permit, watch::MarkReceiver};
 use super::{
     appetite::{Appetite, Speed},
     reads::{Asked, Reads},
-    table::{Listed, Outcome, State, Table},
+    table::{Listed, OffsetState, Outcome, Table},
 };
 use crate::{
     hangups::Hangup,
@@ -67,7 +67,12 @@ impl FetchWatch {
 
     /// The partitions of the full fetch, in its order.
     pub(crate) fn partitions(&self) -> Partitions {
-        let all = [State::Unknown, State::Failed, State::Behind, State::Idle];
+        let all = [
+            OffsetState::Unknown,
+            OffsetState::Failed,
+            OffsetState::Behind,
+            OffsetState::Idle,
+        ];
         self.partitions_of(&self.table.listed_in(&all))
     }
 
@@ -158,7 +163,7 @@ impl<P: NodePlatform> Fetching<'_, P> {
         let configured = context.settings().fetch_max_bytes.as_usize();
         if self.watch.appetite.speed() != Speed::Slow
             || context.shared.static_settings.is_set("fetch.max.bytes")
-            || self.watch.table.listed_in(&[State::Behind]).len() < 2
+            || self.watch.table.listed_in(&[OffsetState::Behind]).len() < 2
         {
             return configured;
         }
@@ -180,13 +185,13 @@ impl<P: NodePlatform> Fetching<'_, P> {
             watch.doubt_all();
         }
         watch.take_changes();
-        let mut behind = watch.table.listed_in(&[State::Behind]);
+        let mut behind = watch.table.listed_in(&[OffsetState::Behind]);
         if watch.session.is_none() {
             // The list begins at random among all partitions, which favours those that follow many idle ones.
             let first = fastrand::usize(..behind.len().max(1));
             behind.rotate_left(first);
         }
-        let others = watch.table.listed_in(&[State::Unknown, State::Failed]);
+        let others = watch.table.listed_in(&[OffsetState::Unknown, OffsetState::Failed]);
         let mut outcomes = Outcomes::new();
         if behind.is_empty() && others.is_empty() {
             return (outcomes, service.answers.nothing());
@@ -233,7 +238,7 @@ impl<P: NodePlatform> Fetching<'_, P> {
         let read = self.reads(listed).read_and_mark(marks, room, is_first).await;
         let mut used = 0;
         for (one, outcome) in listed.iter().zip(read) {
-            if self.watch.table.note_read(one.place, &outcome) != State::Idle {
+            if self.watch.table.note_read(one.place, &outcome) != OffsetState::Idle {
                 self.watch.marks.disarm(one.place);
             }
             used += outcome.as_ref().map_or(0, |given| given.size());
@@ -252,7 +257,7 @@ impl<P: NodePlatform> Fetching<'_, P> {
     /// Waits after a read that has given less than `min_bytes`, at most for `time` or until the client hangs up.
     /// Returns true if the wait is over, and false if a partition has changed, which may not be enough.
     pub(crate) async fn wait(&mut self, min_bytes: u64, time: Duration, hangup: &Hangup) -> bool {
-        const NOT_IDLE: &[State] = &[State::Unknown, State::Behind];
+        const NOT_IDLE: &[OffsetState] = &[OffsetState::Unknown, OffsetState::Behind];
         let context = &self.service.context;
         if self.watch.table.listed_in(NOT_IDLE).is_empty() {
             let over = future::or(context.sleep(time), hangup.wait());

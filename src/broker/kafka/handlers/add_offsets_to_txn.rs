@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use millrace_cluster::transaction::{Partitions, Producer, Request};
+use millrace_cluster::transaction::{Partitions, Producer, TransactionRequest};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse},
@@ -43,7 +43,7 @@ async fn add(
         .map(|topic| topic.key(partition_of(&request.group_id, topic.partitions.len())));
     let mut partitions = Partitions::default();
     partitions.insert(OFFSETS_TOPIC, key.ok_or(not_available)?);
-    let enlist = Request::Enlist {
+    let enlist = TransactionRequest::Enlist {
         producer: Producer {
             id: request.producer_id,
             epoch: request.producer_epoch,

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use millrace_cluster::transaction::{Partitions, Producer, Request};
+use millrace_cluster::transaction::{Partitions, Producer, TransactionRequest};
 use millrace_engine::PartitionKey;
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -41,7 +41,7 @@ pub(crate) async fn handle(
         }
     }
     drop(view);
-    let enlist = Request::Enlist {
+    let enlist = TransactionRequest::Enlist {
         producer: Producer {
             id: request.producer_id,
             epoch: request.producer_epoch,

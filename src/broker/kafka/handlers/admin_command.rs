@@ -17,7 +17,7 @@ use crate::{
         schemas::mailbox::{ApiRequest, MailboxError},
         service::{Peer, Service},
     },
-    mirror::api::Refusal,
+    mirror::api::MirrorRefusal,
     node::{self, services::NodePlatform},
     share::partitions::jobs::TopicJobs,
     tiering::{
@@ -87,7 +87,7 @@ async fn run<P: NodePlatform>(
 ) -> Result<Bytes, CommandError> {
     Ok(match command {
         AdminCommand::Mirror(command) => {
-            let refused = |Refusal { reason, is_passing }| CommandError::Refused { reason, is_passing };
+            let refused = |MirrorRefusal { reason, is_passing }| CommandError::Refused { reason, is_passing };
             json(&service.mirrors().run(command).await.map_err(refused)?)
         }
         AdminCommand::Restore(command) => {

@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// A change of one user's password.
-enum Change {
+enum PasswordChange {
     Delete(i8),
     Set {
         mechanism: i8,
@@ -40,7 +40,7 @@ enum Change {
     },
 }
 
-impl Change {
+impl PasswordChange {
     fn mechanism(&self) -> i8 {
         match self {
             Self::Delete(mechanism) | Self::Set { mechanism, .. } => *mechanism,
@@ -56,9 +56,9 @@ pub(crate) async fn handle(
     let deletions = request
         .deletions
         .into_iter()
-        .map(|d| (d.name, Change::Delete(d.mechanism)));
+        .map(|d| (d.name, PasswordChange::Delete(d.mechanism)));
     let upsertions = request.upsertions.into_iter().map(|u| {
-        let set = Change::Set {
+        let set = PasswordChange::Set {
             mechanism: u.mechanism,
             iterations: u.iterations,
             salt: u.salt,
@@ -66,7 +66,7 @@ pub(crate) async fn handle(
         };
         (u.name, set)
     });
-    let mut users: Vec<(ByteString, Vec<Change>)> = Vec::new();
+    let mut users: Vec<(ByteString, Vec<PasswordChange>)> = Vec::new();
     let mut places: HashMap<ByteString, usize> = HashMap::new();
     for (user, change) in deletions.chain(upsertions) {
         let place = *places.entry(user.clone()).or_insert(users.len());
@@ -103,8 +103,8 @@ pub(crate) async fn handle(
     }
 }
 
-fn decide(image: &Image, user: &str, changes: &[Change]) -> Result<Vec<MetadataRecord>, Failure> {
-    let mechanisms: BTreeSet<i8> = changes.iter().map(Change::mechanism).collect();
+fn decide(image: &Image, user: &str, changes: &[PasswordChange]) -> Result<Vec<MetadataRecord>, Failure> {
+    let mechanisms: BTreeSet<i8> = changes.iter().map(PasswordChange::mechanism).collect();
     if mechanisms.len() < changes.len() {
         return Err(Failure::new(
             ResponseError::DuplicateResource,
@@ -119,8 +119,8 @@ fn decide(image: &Image, user: &str, changes: &[Change]) -> Result<Vec<MetadataR
             .ok_or_else(|| Failure::new(ResponseError::UnsupportedSaslMechanism, "Unknown SCRAM mechanism"))?;
         ends_password |= image.credential(user, mechanism).is_some();
         records.extend(match change {
-            Change::Delete(_) => access::delete_credential(image, user, mechanism)?,
-            Change::Set {
+            PasswordChange::Delete(_) => access::delete_credential(image, user, mechanism)?,
+            PasswordChange::Set {
                 iterations,
                 salt,
                 salted_password,

@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use millrace_cluster::transaction::{Producer, Request};
+use millrace_cluster::transaction::{Producer, TransactionRequest};
 use millrace_engine::kafka_batch::Outcome;
 use millrace_net::kafka::messages::{EndTxnRequest, EndTxnResponse};
 
@@ -18,7 +18,7 @@ pub(crate) async fn handle(
     version: i16,
     request: EndTxnRequest,
 ) -> EndTxnResponse {
-    let end = Request::End {
+    let end = TransactionRequest::End {
         producer: Producer {
             id: request.producer_id,
             epoch: request.producer_epoch,

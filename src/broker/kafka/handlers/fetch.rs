@@ -63,7 +63,7 @@ pub(crate) async fn handle(
     };
     let without_records = |response| encode(&response, Continuations::default(), service.answers.nothing());
 
-    let mut client = Client::authorize(service, peer, version, &mut request).await;
+    let mut client = Fetcher::authorize(service, peer, version, &mut request).await;
     let asked = Asked {
         by_id: version >= 13,
         followers: version >= 11,
@@ -147,7 +147,7 @@ impl Amount {
 }
 
 /// The sender of one fetch: its rights and its session.
-struct Client<'a, P: NodePlatform> {
+struct Fetcher<'a, P: NodePlatform> {
     service: &'a Rc<Service<P>>,
     peer: &'a Peer,
     version: i16,
@@ -159,7 +159,7 @@ struct Client<'a, P: NodePlatform> {
     is_incremental: bool,
 }
 
-impl<'a, P: NodePlatform> Client<'a, P> {
+impl<'a, P: NodePlatform> Fetcher<'a, P> {
     /// Takes the partitions that the client may not read out of `request`.
     async fn authorize(service: &'a Rc<Service<P>>, peer: &'a Peer, version: i16, request: &mut FetchRequest) -> Self {
         let (_, correct) = access::guard(service, peer, version, request).await.parts();

@@ -4,7 +4,7 @@
 
 use std::{rc::Rc, sync::Arc};
 
-use millrace_cluster::transaction::{Producer, Request};
+use millrace_cluster::transaction::{Producer, TransactionRequest};
 use millrace_engine::log::tagged_producer_id;
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -55,7 +55,7 @@ async fn producer(
         (id @ 0.., epoch @ 0..) => Some(Producer { id, epoch }),
         _ => return Err(ResponseError::InvalidRequest),
     };
-    let init = Request::Init {
+    let init = TransactionRequest::Init {
         timeout_ms: request.transaction_timeout_ms,
         expected,
         user,

@@ -43,7 +43,7 @@ const MARKER_WAIT: Duration = Duration::from_millis(250);
 /// Topics and partitions; `None` for all.
 type Wanted = Option<Vec<(String, Vec<i32>)>>;
 /// For each topic: partitions and their committed offsets.
-type Found = Vec<(String, Vec<(i32, Stored)>)>;
+type Found = Vec<(String, Vec<(i32, StoredOffset)>)>;
 
 /// Member id and member epoch of a request.
 type Member = (Option<String>, i32);
@@ -52,13 +52,13 @@ type Member = (Option<String>, i32);
 const NO_MEMBER: Member = (None, -1);
 
 /// What a group has for a partition.
-enum Stored {
+enum StoredOffset {
     Nothing,
     Committed(Committed),
     Unstable,
 }
 
-impl Stored {
+impl StoredOffset {
     fn of(group: Option<&Group>, topic: &str, partition: i32, requires_stable: bool) -> Self {
         if requires_stable && group.is_some_and(|g| g.pending_offsets.contains(topic, partition)) {
             return Self::Unstable;
@@ -129,7 +129,7 @@ pub(crate) async fn handle(
         Err(failure) => {
             let none = asked
                 .into_iter()
-                .map(|(t, ps)| (t, ps.into_iter().map(|p| (p, Stored::Nothing)).collect()))
+                .map(|(t, ps)| (t, ps.into_iter().map(|p| (p, StoredOffset::Nothing)).collect()))
                 .collect();
             let response = OffsetFetchResponse {
                 topics: old_topics(none, failure.code()),
@@ -247,7 +247,7 @@ fn is_stable(group: &Group, wanted: &Wanted) -> bool {
 
 /// As in Kafka, a request for all partitions gets those that have a committed offset.
 fn find(group: Option<&Group>, wanted: &Wanted, requires_stable: bool) -> Found {
-    let stored = |topic: &str, partition| (partition, Stored::of(group, topic, partition, requires_stable));
+    let stored = |topic: &str, partition| (partition, StoredOffset::of(group, topic, partition, requires_stable));
     if let Some(topics) = wanted {
         let of_topic = |(topic, partitions): &(String, Vec<i32>)| {
             (topic.clone(), partitions.iter().map(|p| stored(topic, *p)).collect())
@@ -274,7 +274,7 @@ fn add_recreated(all: &mut Found, image: &Image, group: &Group) {
         let partitions = &mut all[at].1;
         let indexes = topic.enumerate().map(|(_, index, _)| index.cast_signed());
         let lacking = indexes.filter(|index| group.offsets.get(&topic.name, *index).is_none());
-        partitions.extend(lacking.map(|index| (index, Stored::Nothing)));
+        partitions.extend(lacking.map(|index| (index, StoredOffset::Nothing)));
         partitions.sort_by_key(|(index, _)| *index);
     }
 }
@@ -286,15 +286,15 @@ fn add_starts(found: &mut Found, image: &Image, group: &Group) {
         let added = unstored_starts(image, group, topic);
         for (partition, stored) in partitions {
             let starts_at_0 = match stored {
-                Stored::Nothing => added.contains(&partition.cast_unsigned()),
+                StoredOffset::Nothing => added.contains(&partition.cast_unsigned()),
                 // The offsets of a deleted topic stay for a moment.
-                Stored::Committed(committed) => {
+                StoredOffset::Committed(committed) => {
                     committed.topic_id.is_some_and(|id| id != topic.id) && topics::is_recreated(image, topic)
                 }
-                Stored::Unstable => false,
+                StoredOffset::Unstable => false,
             };
             if starts_at_0 {
-                *stored = Stored::Committed(Committed::at_start(topic.id, 0));
+                *stored = StoredOffset::Committed(Committed::at_start(topic.id, 0));
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::{
         errors::Failure,
         service::{
             Peer, Service,
-            share_sessions::{CLOSING, Change, OPENING},
+            share_sessions::{CLOSING, OPENING, SessionChange},
         },
         share::{
             self,
@@ -56,7 +56,11 @@ async fn serve(
         let message = "ShareAcknowledge cannot open a share session: send a ShareFetch of epoch 0";
         return Err(Failure::new(ResponseError::InvalidShareSessionEpoch, message));
     }
-    let holder = (service.clients.share_sessions.advance(&id, epoch, Change::default())?).holder;
+    let holder = (service
+        .clients
+        .share_sessions
+        .advance(&id, epoch, SessionChange::default())?)
+    .holder;
     let mut all = Confirmations::new();
     let mut acknowledgements = Acknowledgements::in_epoch(epoch, request.is_renew_ack);
     for topic in request.topics {

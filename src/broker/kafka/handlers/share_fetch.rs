@@ -31,7 +31,7 @@ use crate::{
         limits::request_memory::RequestPermit,
         service::{
             Owner, Peer, Reply, Service, idle,
-            share_sessions::{CLOSING, Change, CountsMax, OPENING, Session, SessionKey, ShareSessionError},
+            share_sessions::{CLOSING, CountsMax, OPENING, SessionChange, SessionKey, ShareSession, ShareSessionError},
         },
         share::{
             self,
@@ -53,7 +53,7 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(500);
 
 /// What a response says of one partition.
 #[derive(Default)]
-struct Outcome {
+struct PartitionOutcome {
     acknowledge_failure: Option<Failure>,
     fetched: Option<Result<Delivery, Failure>>,
 }
@@ -125,7 +125,10 @@ async fn serve(
     let has_no_room = request.max_bytes <= 0;
     drop(request);
 
-    let mut outcomes: BTreeMap<_, _> = named.into_iter().map(|key| (key, Outcome::default())).collect();
+    let mut outcomes: BTreeMap<_, _> = named
+        .into_iter()
+        .map(|key| (key, PartitionOutcome::default()))
+        .collect();
     let confirmations = acknowledgements.confirm(service, &id.group, session.holder, |key| refused.failure(key));
     for (key, confirmed) in confirmations.await {
         outcomes.entry(key).or_default().acknowledge_failure = confirmed.err();
@@ -152,7 +155,7 @@ async fn serve(
         let sessions = &service.clients.share_sessions;
         if Owner::of(service, peer) != owner && !may_read_all(service, peer, &id.group, fetched.keys()) {
             // The client opens a new session, and then gets the authorization errors.
-            _ = sessions.advance(&id, CLOSING, Change::default());
+            _ = sessions.advance(&id, CLOSING, SessionChange::default());
         }
         if !sessions.is_open(&id, session.holder) {
             share::release(service, Arc::clone(&id.group), session.holder, Retry::AtOnce).await;
@@ -213,12 +216,12 @@ fn enter(
     id: &SessionKey,
     request: &ShareFetchRequest,
     named: &[PartitionKey],
-) -> Result<Session, Failure> {
+) -> Result<ShareSession, Failure> {
     let (context, sessions) = (&service.context, &service.clients.share_sessions);
     let forgotten: Vec<_> = (request.forgotten_topics_data.iter())
         .flat_map(|topic| topic.partitions.iter().map(|index| share::key(topic.topic_id, *index)))
         .collect();
-    let change = Change {
+    let change = SessionChange {
         named,
         forgotten: &forgotten,
         partitions_max: context.view().image.partition_count() + UNKNOWN_PARTITIONS_MAX,
@@ -236,7 +239,7 @@ fn enter(
 
 fn respond(
     mut leaders: Leaders<'_, impl NodePlatform>,
-    outcomes: BTreeMap<PartitionKey, Outcome>,
+    outcomes: BTreeMap<PartitionKey, PartitionOutcome>,
 ) -> ShareFetchResponse {
     let mut topics: Vec<ShareFetchableTopicResponse> = Vec::new();
     for (key, outcome) in outcomes {

@@ -10,18 +10,18 @@ const RUNS_MAX: usize = 10_000;
 /// A magic byte and a GUID. The name of a header that has one is no longer.
 const HEAD_BYTES: usize = 17;
 /// What differs between the key and the value.
-pub(super) const PARTS: [Part; 2] = [
-    Part {
+pub(super) const PARTS: [RecordPart; 2] = [
+    RecordPart {
         name: "key",
         header: b"__key_schema_id",
     },
-    Part {
+    RecordPart {
         name: "value",
         header: b"__value_schema_id",
     },
 ];
 
-pub(super) struct Part {
+pub(super) struct RecordPart {
     pub(super) name: &'static str,
     header: &'static [u8],
 }
@@ -154,7 +154,8 @@ impl Fields for BatchIds {
             FieldKind::HeaderName => Target::HeaderName,
             FieldKind::HeaderValue => {
                 let name = &self.header_name;
-                let is_named = |part: &Part| name.length == Some(part.header.len()) && name.start() == part.header;
+                let is_named =
+                    |part: &RecordPart| name.length == Some(part.header.len()) && name.start() == part.header;
                 PARTS.iter().position(is_named).map_or(Target::Nowhere, Target::Header)
             }
             _ => Target::Nowhere,

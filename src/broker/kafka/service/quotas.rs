@@ -103,13 +103,13 @@ impl Limit {
 /// Quotas of one connection.
 #[derive(Default, Debug)]
 pub struct ClientQuotas {
-    limits: RefCell<Limits>,
+    limits: RefCell<ClientLimits>,
     paused_until: Cell<Option<Instant>>,
 }
 
 /// The limits of a client, as long as it and the quotas stay the same.
 #[derive(Default, Debug)]
-struct Limits {
+struct ClientLimits {
     found_in: Arc<Quotas>,
     client: (Arc<str>, ByteString),
     /// Bytes.
@@ -122,7 +122,7 @@ struct Limits {
     changes: Option<Limit>,
 }
 
-impl Limits {
+impl ClientLimits {
     /// The quota for which a request must wait longest, and that time. `None` if it need not wait.
     fn awaited(&self, service: &Service<impl NodePlatform>, request: &Decoded) -> Option<(QuotaKey, Duration)> {
         let of_api = match (request.api, request.version) {
@@ -198,7 +198,7 @@ impl ClientQuotas {
             (Some(old), Some(new)) if Arc::ptr_eq(&old.bucket, &new.bucket) => Some(old),
             (_, new) => new,
         };
-        *self.limits.borrow_mut() = Limits {
+        *self.limits.borrow_mut() = ClientLimits {
             found_in: Arc::clone(quotas),
             // Its own text: the client id of the request keeps the memory of all of it.
             client: (client.0, ByteString::from(client.1.to_string())),

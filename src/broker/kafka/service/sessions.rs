@@ -44,7 +44,7 @@ pub struct Wanted {
 pub(crate) type Partitions = Rc<Vec<(SessionPartition, Wanted)>>;
 
 #[derive(Debug)]
-struct Session {
+struct FetchSession {
     /// Epoch of the next request.
     next_epoch: i32,
     /// In the order of their first request, unless [`Sessions::told`] has changed it.
@@ -85,7 +85,7 @@ pub struct Sessions {
     bytes_max: Allowance,
     bytes: usize,
     clock: u64,
-    by_id: HashMap<i32, Session>,
+    by_id: HashMap<i32, FetchSession>,
 }
 
 // Part of the released API. An allowance's cell holds one number, which a panic cannot leave half
@@ -135,7 +135,7 @@ impl Sessions {
         self.clock += 1;
         self.by_id.insert(
             id,
-            Session {
+            FetchSession {
                 next_epoch: 1,
                 partitions,
                 bytes,

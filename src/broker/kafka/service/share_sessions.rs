@@ -39,7 +39,7 @@ pub struct SessionKey {
 
 /// A session as one request finds it.
 #[derive(Clone, Debug)]
-pub struct Session {
+pub struct ShareSession {
     /// The holder of the session's locks.
     pub holder: Holder,
     /// The session's partitions, in ascending order.
@@ -48,7 +48,7 @@ pub struct Session {
 
 /// What a request changes.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Change<'a> {
+pub struct SessionChange<'a> {
     /// Partitions to add; the session may have them already.
     pub named: &'a [PartitionKey],
     /// Partitions to remove afterwards.
@@ -118,8 +118,8 @@ impl From<ShareSessionError> for Failure {
 }
 
 #[derive(Debug)]
-struct Entry {
-    session: Session,
+struct OpenSession {
+    session: ShareSession,
     next_epoch: i32,
     /// Identifies the connection that opened it.
     connection: Arc<Hangup>,
@@ -127,7 +127,7 @@ struct Entry {
 
 #[derive(Default, Debug)]
 struct Table {
-    entries: BTreeMap<SessionKey, Entry>,
+    entries: BTreeMap<SessionKey, OpenSession>,
     bytes: usize,
     opened: u64,
 }
@@ -143,7 +143,7 @@ fn bytes_of(key: &SessionKey, partitions: &[PartitionKey]) -> usize {
     SESSION_BYTES + key.group.len() + key.principal.len() + key.member.len() + size_of_val(partitions)
 }
 
-impl Change<'_> {
+impl SessionChange<'_> {
     /// The partitions afterwards; `None` if they stay the same, as they do in most requests.
     fn apply(&self, before: &[PartitionKey]) -> Result<Option<Arc<[PartitionKey]>>, ShareSessionError> {
         if self.forgotten.is_empty() && self.named.iter().all(|key| before.binary_search(key).is_ok()) {
@@ -204,9 +204,9 @@ impl ShareSessions {
         &self,
         key: &SessionKey,
         connection: &Arc<Hangup>,
-        change: Change<'_>,
+        change: SessionChange<'_>,
         max: CountsMax,
-    ) -> Result<Session, ShareSessionError> {
+    ) -> Result<ShareSession, ShareSessionError> {
         let partitions = change.apply(&[])?.unwrap_or_default();
         let mut table = self.table();
         let replaced = table.entries.get(key).map(|entry| entry.session.clone());
@@ -229,8 +229,8 @@ impl ShareSessions {
         table.bytes = self.resized(table.bytes, before, bytes_of(key, &partitions))?;
         table.opened += 1;
         let holder = replaced.map_or(Holder(table.opened), |old| old.holder);
-        let session = Session { holder, partitions };
-        let entry = Entry {
+        let session = ShareSession { holder, partitions };
+        let entry = OpenSession {
             session: session.clone(),
             next_epoch: OPENING + 1,
             connection: Arc::clone(connection),
@@ -244,7 +244,12 @@ impl ShareSessions {
     /// # Errors
     /// The session does not exist, the epoch is not the expected one, or a limit is reached. The
     /// session is then unchanged.
-    pub fn advance(&self, key: &SessionKey, epoch: i32, change: Change<'_>) -> Result<Session, ShareSessionError> {
+    pub fn advance(
+        &self,
+        key: &SessionKey,
+        epoch: i32,
+        change: SessionChange<'_>,
+    ) -> Result<ShareSession, ShareSessionError> {
         let table = &mut *self.table();
         if epoch == CLOSING {
             let session = table.entries.remove(key).ok_or(ShareSessionError::NotFound)?.session;
@@ -307,8 +312,8 @@ mod tests {
         (indexes.into_iter().map(|partition| PartitionKey { topic, partition })).collect()
     }
 
-    fn change<'a>(named: &'a [PartitionKey], forgotten: &'a [PartitionKey]) -> Change<'a> {
-        Change {
+    fn change<'a>(named: &'a [PartitionKey], forgotten: &'a [PartitionKey]) -> SessionChange<'a> {
+        SessionChange {
             named,
             forgotten,
             partitions_max: 100,
@@ -317,7 +322,7 @@ mod tests {
 
     #[test]
     fn a_session_follows_its_epochs_and_keeps_its_locks_when_it_is_opened_again() -> Result<(), E> {
-        let (sessions, a, none) = (ShareSessions::new(10_000), key("g", "a"), Change::default());
+        let (sessions, a, none) = (ShareSessions::new(10_000), key("g", "a"), SessionChange::default());
         let (first, second) = (Arc::default(), Arc::default());
         assert_eq!(sessions.advance(&a, 1, none).err(), Some(E::NotFound));
         let holder = sessions.open(&a, &first, change(&partitions([2, 1]), &[]), MAX)?.holder;

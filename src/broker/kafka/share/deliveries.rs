@@ -21,7 +21,7 @@ use crate::{
         service::Service,
     },
     node::services::NodePlatform,
-    router::{Part, by_shard},
+    router::{ShardItems, by_shard},
     share::partitions::{Deliveries, Delivery, Fetch, ShareError, Ticket},
 };
 
@@ -116,7 +116,7 @@ fn plan(
     service: &Service<impl NodePlatform>,
     mut partitions: Vec<PartitionKey>,
     outcomes: &mut Outcomes,
-) -> Vec<Part<PartitionKey>> {
+) -> Vec<ShardItems<PartitionKey>> {
     if partitions.len() > 1 {
         // Start at a random partition, so that no partition or shard starves.
         let first = fastrand::usize(..partitions.len());
@@ -157,7 +157,7 @@ async fn ask(
 async fn visit(
     service: &Rc<Service<impl NodePlatform>>,
     fetch: &Fetch,
-    parts: Vec<Part<PartitionKey>>,
+    parts: Vec<ShardItems<PartitionKey>>,
     mut room: usize,
     watch: &mut ShareWatch,
 ) -> Deliveries {
@@ -192,7 +192,7 @@ async fn visit(
 async fn wait(
     service: &Rc<Service<impl NodePlatform>>,
     fetch: &Fetch,
-    parts: Vec<Part<PartitionKey>>,
+    parts: Vec<ShardItems<PartitionKey>>,
     time: Duration,
     hangup: &Hangup,
 ) -> Deliveries {
@@ -202,7 +202,7 @@ async fn wait(
     promise.resize(share.min(service.answers.free()).min(fetch.max_bytes as u64));
     let first = Ticket::default();
     let tickets: Vec<_> = parts.iter().map(|_| Arc::new(first.sibling())).collect();
-    let ask_there = |(part, ticket): (Part<PartitionKey>, &Arc<Ticket>)| {
+    let ask_there = |(part, ticket): (ShardItems<PartitionKey>, &Arc<Ticket>)| {
         let there = Fetch {
             group: Arc::clone(&fetch.group),
             partitions: part.items,

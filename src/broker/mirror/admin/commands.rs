@@ -14,12 +14,12 @@ use super::{create, failover, freeze, promote, reverse, status, switch};
 use crate::{
     mirror::{
         metadata::{
-            acls::{self, Change},
+            acls::{self, AclChange},
             steward,
             topics::Survey,
         },
         model::{
-            api::{Action, Command, Refusal},
+            api::{Action, Command, MirrorRefusal},
             error::MirrorError,
             selection::Selection,
             stored::{self, Copied, Link, Phase, Spec},
@@ -32,7 +32,7 @@ use crate::{
 
 impl<P: NodePlatform> Mirrors<P> {
     /// Runs a command, whose sender's rights are checked. It goes on if the sender hangs up.
-    pub async fn run(self: &Rc<Self>, command: Command) -> Result<Value, Refusal> {
+    pub async fn run(self: &Rc<Self>, command: Command) -> Result<Value, MirrorRefusal> {
         let work = |first: Rc<Self>| async move { Box::pin(run(&first, command)).await };
         let outcome = self.router.call_elsewhere(0, work).await;
         Ok(outcome.map_err(MirrorError::from)??)
@@ -258,7 +258,10 @@ async fn delete<P: NodePlatform>(mirrors: &Rc<Mirrors<P>>, name: &str, with_topi
 async fn remove<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, link: &Link) -> Result<(), MirrorError> {
     let view = mirrors.context.view();
     freeze::release(mirrors, (name, link), &Copied::all(&view.image, name)).await?;
-    let owned = acls::owned(&view.image, name).into_iter().map(Change::Disown).collect();
+    let owned = acls::owned(&view.image, name)
+        .into_iter()
+        .map(AclChange::Disown)
+        .collect();
     MirrorError::all(&steward::change_acls(mirrors, (name, link), &view.image, owned).await)?;
     switch::forget_progress(mirrors, (name, link)).await?;
     mirrors.replace(name, Some(link), None).await

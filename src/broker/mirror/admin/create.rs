@@ -28,7 +28,7 @@ use crate::{
             stored::{self, Copied, Link, Phase, Spec},
         },
         shared::{
-            calls::{self, Kind, Results},
+            calls::{self, MirrorCallKind, Results},
             missing,
             state::Mirrors,
         },
@@ -303,7 +303,7 @@ pub(super) async fn check_nodes<P: NodePlatform>(
     let (view, item) = (mirrors.context.view(), (&spec.brokers, &spec.client_file, cluster_id));
     let others: Vec<_> = view.image.active().filter(|node| *node != view.me).collect();
     let items: Vec<_> = others.iter().map(|node| (Some(*node), item)).collect();
-    let results: Results<()> = calls::scatter(mirrors, (name, None), Kind::Reach, &items).await;
+    let results: Results<()> = calls::scatter(mirrors, (name, None), MirrorCallKind::Reach, &items).await;
     let failed = others
         .iter()
         .zip(results)

@@ -24,7 +24,7 @@ use crate::{
             surplus::{self, Reversal},
         },
         model::{
-            api::{Action, Command, Cursor, History, Switch, TopicEnds},
+            api::{Action, Command, Cursor, SourceHistory, Switch, TopicEnds},
             error::{MirrorError, abridged},
             keep::{self, Keeps},
             selection::Selection,
@@ -40,11 +40,11 @@ use crate::{
 /// The source's id in a copy whose original is gone. No topic has this id, so the copy is kept as it is.
 const DELETED: Uuid = Uuid::max();
 
-/// As in [`History`].
+/// As in [`SourceHistory`].
 type AbortEnds = BTreeMap<String, BTreeMap<u32, i64>>;
 
 /// What the old source needs to know of a promoted mirror.
-pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<History, MirrorError> {
+pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<SourceHistory, MirrorError> {
     let link = mirrors.link(name)?;
     if link.phase != Phase::Promoted {
         return Err(MirrorError::in_phase(
@@ -80,7 +80,7 @@ pub(super) fn history<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Resu
             .is_some_and(|topic| image.mirrored().mirror_of(&topic.id).is_none())
     };
     let adds_descriptions = is_own(DESCRIPTIONS);
-    Ok(History {
+    Ok(SourceHistory {
         adds_descriptions,
         current_ms: topics
             .iter()
@@ -124,7 +124,7 @@ pub(super) async fn reverse<P: NodePlatform>(
     let cluster_id = metadata.cluster_id.as_deref().unwrap_or_default();
     create::check_other_cluster(&view.image, cluster_id)?;
     let phase = mirrors.phase(name);
-    let history: History = source
+    let history: SourceHistory = source
         .command(&Command {
             name: name.into(),
             action: Action::History,

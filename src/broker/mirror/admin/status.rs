@@ -12,7 +12,7 @@ use crate::{
             stored::{self, Copied, Link, Phase},
         },
         shared::{
-            calls::{self, Kind, Results},
+            calls::{self, MirrorCallKind, Results},
             missing,
             reports::{self, Report},
             state::{Mirror, Mirrors},
@@ -79,7 +79,8 @@ pub(super) async fn of<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Res
 
 async fn one<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str, link: &Link) -> Status {
     let leader = mirrors.node.coordinator().controller.quorum.with(Quorum::leader);
-    let told: Results<Vec<String>> = calls::scatter(mirrors, (name, None), Kind::Problems, &[(leader, ())]).await;
+    let told: Results<Vec<String>> =
+        calls::scatter(mirrors, (name, None), MirrorCallKind::Problems, &[(leader, ())]).await;
     let unknown = |error| vec![format!("the quorum's leader copies groups and settings, but {error}")];
     let mut problems: Vec<String> = told.into_iter().flat_map(|told| told.unwrap_or_else(unknown)).collect();
     let topics = match link.phase.has_copies() {

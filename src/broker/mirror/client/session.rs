@@ -25,25 +25,25 @@ const THROTTLE_MAX: Duration = Duration::from_secs(300);
 
 /// A partition in a fetch.
 #[derive(Clone, PartialEq)]
-pub(in crate::mirror) struct Entry {
+pub(in crate::mirror) struct FetchedPartition {
     pub topic: Arc<str>,
     /// Nil if the source has no topic ids.
     pub topic_id: Uuid,
     pub partition: FetchPartition,
 }
 
-impl Entry {
+impl FetchedPartition {
     fn key(&self) -> (Arc<str>, i32) {
         (Arc::clone(&self.topic), self.partition.partition)
     }
 }
 
-pub(in crate::mirror) fn have_ids(entries: &[Entry]) -> bool {
+pub(in crate::mirror) fn have_ids(entries: &[FetchedPartition]) -> bool {
     entries.iter().all(|entry| !entry.topic_id.is_nil())
 }
 
 /// A request for these partitions, in this order, without a session.
-pub(in crate::mirror) fn request_for<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> FetchRequest {
+pub(in crate::mirror) fn request_for<'a>(entries: impl IntoIterator<Item = &'a FetchedPartition>) -> FetchRequest {
     let mut request = FetchRequest::default();
     for entry in entries {
         match request.topics.last_mut() {
@@ -59,7 +59,7 @@ pub(in crate::mirror) fn request_for<'a>(entries: impl IntoIterator<Item = &'a E
 }
 
 /// The part of a response for each of `entries`, if it has one.
-pub(in crate::mirror) fn parts_of(entries: &[Entry], response: FetchResponse) -> Vec<Option<PartitionData>> {
+pub(in crate::mirror) fn parts_of(entries: &[FetchedPartition], response: FetchResponse) -> Vec<Option<PartitionData>> {
     let mut found = BTreeMap::new();
     for topic in response.responses {
         // A response has either names or ids.
@@ -82,7 +82,7 @@ pub(in crate::mirror) fn throttle_of(response: &FetchResponse) -> Duration {
 }
 
 struct Known {
-    entry: Entry,
+    entry: FetchedPartition,
     /// The high watermark and the log start that the session told last. They hold while responses leave the
     /// partition out.
     told: Option<(i64, i64)>,
@@ -90,7 +90,7 @@ struct Known {
 
 /// Call [`request`](Self::request), and then [`take`](Self::take) or [`restart`](Self::restart).
 #[derive(Default)]
-pub(in crate::mirror) struct Session {
+pub(in crate::mirror) struct SourceSession {
     id: i32,
     /// The epoch of the request in flight, or else of the next one.
     epoch: i32,
@@ -100,11 +100,11 @@ pub(in crate::mirror) struct Session {
     known: BTreeMap<(Arc<str>, i32), Known>,
 }
 
-impl Session {
+impl SourceSession {
     /// The partitions and session fields of a request for `entries`.
-    pub(in crate::mirror) fn request(&mut self, entries: &[Entry]) -> FetchRequest {
+    pub(in crate::mirror) fn request(&mut self, entries: &[FetchedPartition]) -> FetchRequest {
         let is_replaced =
-            |new: &Entry| (self.known.get(&new.key())).is_some_and(|old| old.entry.topic_id != new.topic_id);
+            |new: &FetchedPartition| (self.known.get(&new.key())).is_some_and(|old| old.entry.topic_id != new.topic_id);
         if self.has_ids != have_ids(entries) || entries.iter().any(is_replaced) {
             self.restart();
         }
@@ -138,7 +138,7 @@ impl Session {
     /// What a response says of each of the request's `entries`. `None` if it says nothing, which is no error.
     pub(in crate::mirror) fn take(
         &mut self,
-        entries: &[Entry],
+        entries: &[FetchedPartition],
         response: FetchResponse,
     ) -> Vec<Option<Result<PartitionData, MirrorError>>> {
         use ResponseError::{FetchSessionIdNotFound, FetchSessionTopicIdError, InvalidFetchSessionEpoch};
@@ -208,8 +208,8 @@ mod tests {
     use super::*;
 
     /// Partitions of one topic, with their fetch offsets.
-    fn entries(offsets: &[(i32, i64)]) -> Vec<Entry> {
-        let entry = |&(partition, fetch_offset): &(i32, i64)| Entry {
+    fn entries(offsets: &[(i32, i64)]) -> Vec<FetchedPartition> {
+        let entry = |&(partition, fetch_offset): &(i32, i64)| FetchedPartition {
             topic: "t".into(),
             topic_id: Uuid::nil(),
             partition: FetchPartition {
@@ -240,7 +240,11 @@ mod tests {
     }
 
     /// The numbers of partitions that the request names and forgets, and the high watermarks that result.
-    fn exchange(session: &mut Session, offsets: &[(i32, i64)], response: FetchResponse) -> (usize, usize, Vec<i64>) {
+    fn exchange(
+        session: &mut SourceSession,
+        offsets: &[(i32, i64)],
+        response: FetchResponse,
+    ) -> (usize, usize, Vec<i64>) {
         let entries = entries(offsets);
         let request = session.request(&entries);
         let ends = session.take(&entries, response).into_iter().flatten();
@@ -251,8 +255,8 @@ mod tests {
         )
     }
 
-    fn open() -> Session {
-        let mut session = Session::default();
+    fn open() -> SourceSession {
+        let mut session = SourceSession::default();
         let first = exchange(&mut session, &[(0, 0), (1, 5)], response(&[(0, 3), (1, 5)]));
         assert_eq!(first, (2, 0, vec![3, 5]));
         session

@@ -29,12 +29,12 @@ use uuid::Uuid;
 
 use super::{
     relay::{Job, Relay},
-    session::{self, Entry},
+    session::{self, FetchedPartition},
 };
 use crate::{
     commands::{self, Arguments, CommandFailure},
     mirror::model::{
-        api::{Action, Command, Refusal, Spec},
+        api::{Action, Command, MirrorRefusal, Spec},
         error::MirrorError,
         selection::Selection,
     },
@@ -420,7 +420,7 @@ impl Source {
         max_bytes: i32,
         max_wait: Duration,
     ) -> Vec<Result<PartitionData, MirrorError>> {
-        let entry = |(topic, topic_id, partition): (&str, _, _)| Entry {
+        let entry = |(topic, topic_id, partition): (&str, _, _)| FetchedPartition {
             topic: topic.into(),
             topic_id,
             partition,
@@ -506,7 +506,7 @@ impl Source {
     /// Runs a command in the source, which must be a Millrace cluster.
     pub(in crate::mirror) async fn command<T: DeserializeOwned>(&self, command: &Command) -> Result<T, MirrorError> {
         let refused = |CommandFailure { reason, is_passing, .. }| {
-            MirrorError::from(Refusal { reason, is_passing }).about("the other cluster")
+            MirrorError::from(MirrorRefusal { reason, is_passing }).about("the other cluster")
         };
         let request = command.request();
         let outcome = match self.ask(None, 0..=0, request.clone()).await {

@@ -15,7 +15,7 @@ use millrace_net::kafka::messages::{FetchRequest, fetch::PartitionData};
 use super::position::{Fingerprint, Likeness};
 use crate::mirror::{
     client::{
-        session::{self, Entry},
+        session::{self, FetchedPartition},
         source::{self, Source},
     },
     model::error::MirrorError,
@@ -71,14 +71,14 @@ impl LastBatch {
 /// A partition's part of a response, which is to be proven.
 pub(in crate::mirror) struct Claim<'a> {
     /// What was asked for.
-    pub entry: Entry,
+    pub entry: FetchedPartition,
     pub data: &'a PartitionData,
     pub last: Option<LastBatch>,
 }
 
 impl Claim<'_> {
     /// The evidence that the response itself has, or else the fetch that gets it.
-    fn evidence(&self) -> ControlFlow<Evidence, (LastBatch, Entry)> {
+    fn evidence(&self) -> ControlFlow<Evidence, (LastBatch, FetchedPartition)> {
         let Some(last) = self.last else {
             return ControlFlow::Break(Evidence::Missing);
         };
@@ -174,7 +174,7 @@ impl<H: Host> Prover<'_, H> {
     }
 
     /// The records of one entry. They are empty if the source keeps throttling.
-    pub(in crate::mirror) async fn records(&self, entry: Entry) -> Result<Bytes, MirrorError> {
+    pub(in crate::mirror) async fn records(&self, entry: FetchedPartition) -> Result<Bytes, MirrorError> {
         let (entries, mut throttle) = ([entry], Duration::ZERO);
         for _ in 0..=THROTTLED_TURNS_MAX {
             let (mut parts, told) = self.fetch(&entries, throttle).await;
@@ -194,7 +194,7 @@ impl<H: Host> Prover<'_, H> {
     /// The part of each entry, and the new throttle time.
     async fn fetch(
         &self,
-        entries: &[Entry],
+        entries: &[FetchedPartition],
         throttle: Duration,
     ) -> (Vec<Option<Result<PartitionData, MirrorError>>>, Duration) {
         let request = FetchRequest {

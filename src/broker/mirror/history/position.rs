@@ -141,7 +141,7 @@ pub(in crate::mirror) enum Fault {
 
 /// What to append.
 #[derive(Debug)]
-pub(in crate::mirror) struct Step {
+pub(in crate::mirror) struct NextAppend {
     /// From the copy's end to its new end; empty if there is nothing to append.
     pub offsets: Range<Offset>,
     pub batches: Vec<FetchedBatch>,
@@ -233,7 +233,7 @@ impl Position {
 
     /// Takes the response to a fetch from this position, which has no error code. `None` if the source
     /// does not know the last epoch, so that the last batch has to be compared again.
-    pub(in crate::mirror) fn take(&self, response: &PartitionData) -> Result<Option<Step>, Fault> {
+    pub(in crate::mirror) fn take(&self, response: &PartitionData) -> Result<Option<NextAppend>, Fault> {
         match Offset(response.diverging_epoch.end_offset) {
             Offset(..0) => {}
             at if at < self.end => return Err(Fault::Diverged { at }),
@@ -278,7 +278,7 @@ impl Position {
         if next.is_source_end && next.from > next.end {
             next = Self::new(next.from, None);
         }
-        Ok(Some(Step {
+        Ok(Some(NextAppend {
             offsets: self.end..next.end,
             batches,
             is_compacted,
@@ -322,7 +322,7 @@ mod tests {
         Position::new(Offset(12), Fingerprint::of(Offset(10), &batch(10, "old")))
     }
 
-    fn step(position: Position, batches: &[Vec<u8>]) -> Step {
+    fn step(position: Position, batches: &[Vec<u8>]) -> NextAppend {
         position.take(&response(batches)).expect("no fault").expect("a step")
     }
 

@@ -11,8 +11,8 @@ use uuid::Uuid;
 
 use super::{
     acl_patterns::described,
-    acl_plan::{Found, Site},
-    acls::{self, Change, Listed},
+    acl_plan::{Site, SourceAcls},
+    acls::{self, AclChange, Listed},
     moved_rights::{self, Moving},
 };
 use crate::mirror::model::{
@@ -141,7 +141,7 @@ impl Cluster {
     }
 
     /// Returns whether anything has changed.
-    fn change(&mut self, mirror: &str, change: &Change) -> bool {
+    fn change(&mut self, mirror: &str, change: &AclChange) -> bool {
         let records = change.records(&self.image, mirror, self.is_open).expect("it is valid");
         self.apply(&records);
         !records.is_empty()
@@ -152,13 +152,13 @@ impl Cluster {
         mirror: &str,
         source: &Self,
         (topics, is_all): (&BTreeSet<String>, bool),
-    ) -> (Vec<Change>, Vec<String>) {
+    ) -> (Vec<AclChange>, Vec<String>) {
         let mut listed = source.listed();
         if self.is_open {
             listed.for_open_cluster();
         }
         let (topics, groups) = (topics.clone(), Some(names(NAMES)));
-        let plan = self.site(mirror).plan(&Found {
+        let plan = self.site(mirror).plan(&SourceAcls {
             listed,
             is_all,
             topics,
@@ -357,7 +357,7 @@ impl Move {
                 return;
             }
             for acl in acls::owned(&self.here.image, mirror) {
-                self.here.change(mirror, &Change::Disown(acl));
+                self.here.change(mirror, &AclChange::Disown(acl));
             }
             self.here.enter(mirror, None);
         }

@@ -17,7 +17,7 @@ use millrace_cluster::{
 
 use super::{
     acl_patterns::{Index, covered, described, is_any, is_wide, only_for, rights_to, within},
-    acls::{self, Change, Listed, Scope, is_placeholder},
+    acls::{self, AclChange, Listed, Scope, is_placeholder},
     moved_rights,
 };
 use crate::{
@@ -38,7 +38,7 @@ pub(in crate::mirror) struct Site<'a> {
 }
 
 /// What the source has for a mirror.
-pub(in crate::mirror) struct Found {
+pub(in crate::mirror) struct SourceAcls {
     pub listed: Listed,
     /// The mirror selects all topics.
     pub is_all: bool,
@@ -53,7 +53,7 @@ pub(in crate::mirror) struct Plan {
     /// The ACLs that the mirror will have.
     pub count: usize,
     /// Each needs all changes of the earlier ones. Only the last gives rights, and it needs `errors` to be empty.
-    pub steps: [Vec<Change>; 3],
+    pub steps: [Vec<AclChange>; 3],
     pub notes: Vec<String>,
     /// Denials that cannot be copied. No topic may be created while there are any.
     pub errors: Vec<MirrorError>,
@@ -177,7 +177,7 @@ impl Site<'_> {
         (self.image.topics()).all(|topic| is_shared(&topic.name) || is_copy(&topic.id))
     }
 
-    pub(in crate::mirror) fn plan(self, found: &Found) -> Plan {
+    pub(in crate::mirror) fn plan(self, found: &SourceAcls) -> Plan {
         let (image, mirror, copies) = (self.image, self.mirror, self.copies());
         let (topics, orphans) = (&copies | &found.topics, &copies - &found.topics);
         let scope = match (found.is_all, self.is_alone()) {
@@ -203,8 +203,8 @@ impl Site<'_> {
             let mut after = BTreeSet::from_iter(image.acls().iter());
             for change in plan.steps.iter().flatten() {
                 match change {
-                    Change::Add(acl) | Change::Create(acl) => _ = after.insert(acl),
-                    Change::Remove(acl) if !acls::is_shared(image, mirror, acl) => _ = after.remove(acl),
+                    AclChange::Add(acl) | AclChange::Create(acl) => _ = after.insert(acl),
+                    AclChange::Remove(acl) if !acls::is_shared(image, mirror, acl) => _ = after.remove(acl),
                     _ => {}
                 }
             }
@@ -227,7 +227,7 @@ impl Site<'_> {
         owned: &BTreeSet<Acl>,
         mut wanted: BTreeSet<Acl>,
         orphans: &BTreeSet<String>,
-    ) -> [Vec<Change>; 3] {
+    ) -> [Vec<AclChange>; 3] {
         let [_, own_topics] = moved_rights::copies_and_others(self.image);
         let (mut parts, mut divided) = (Vec::new(), BTreeSet::new());
         for acl in Vec::from_iter(
@@ -239,12 +239,12 @@ impl Site<'_> {
                 wanted.insert(acl.clone());
             } else if !is_placeholder(acl) {
                 let count = parts.len();
-                parts.extend(border.moved_parts(acl).into_iter().map(Change::Add));
+                parts.extend(border.moved_parts(acl).into_iter().map(AclChange::Add));
                 if self.image.has_row(&rows::ADOPTED_ACL.of(self.mirror).at(acl.clone())) {
-                    parts.extend(covered(acl, &own_topics).map(|topic| Change::Create(only_for(acl, topic))));
+                    parts.extend(covered(acl, &own_topics).map(|topic| AclChange::Create(only_for(acl, topic))));
                 }
                 if acl.permission == Permission::Deny {
-                    parts.extend(covered(acl, orphans).map(|topic| Change::Add(only_for(acl, topic))));
+                    parts.extend(covered(acl, orphans).map(|topic| AclChange::Add(only_for(acl, topic))));
                 }
                 divided.extend((parts.len() > count).then_some(acl));
             }
@@ -272,7 +272,7 @@ impl Site<'_> {
 
     /// What becomes of a mirror's ACLs once its copies are deleted. Moved rights and adopted ACLs stay. So do those
     /// that are about anything which may still be there, if the cluster is open without them.
-    pub(in crate::mirror) fn parting(self) -> [Vec<Change>; 4] {
+    pub(in crate::mirror) fn parting(self) -> [Vec<AclChange>; 4] {
         let (image, none) = (self.image, BTreeSet::new());
         let topics = image.topics().map(|topic| topic.name.clone()).collect();
         let guards = |acl: &Acl| acl.resource != ResourceType::Topic || covered(acl, &topics).next().is_some();
@@ -282,23 +282,23 @@ impl Site<'_> {
             let (kept, unused): (BTreeSet<_>, _) = acls::owned(image, self.mirror).into_iter().partition(stays);
             let [first, later, last] = self.steps(border, &unused, BTreeSet::new(), &none);
             let unowned = |change| match change {
-                Change::Add(acl) => Change::Create(acl),
+                AclChange::Add(acl) => AclChange::Create(acl),
                 other => other,
             };
             let first = first.into_iter().map(unowned).collect();
-            [kept.into_iter().map(Change::Disown).collect(), first, later, last]
+            [kept.into_iter().map(AclChange::Disown).collect(), first, later, last]
         })
     }
 
     /// Makes this cluster's ACLs follow the cluster that has `copied` them, so that a switch back undoes no revocation.
-    pub(in crate::mirror) fn adoptions(self, copied: &BTreeSet<Acl>) -> Vec<Change> {
+    pub(in crate::mirror) fn adoptions(self, copied: &BTreeSet<Acl>) -> Vec<AclChange> {
         let (topics, mirrors) = (self.copies(), stored::names(self.image));
         let owned = BTreeSet::from_iter(mirrors.iter().flat_map(|mirror| acls::owned(self.image, mirror)));
         let adoption = |acl: &Acl| {
             let mut parts = covered(acl, &topics).map(|topic| only_for(acl, topic)).peekable();
             let is_whole = copied.contains(acl);
             let is_copied = is_whole || parts.peek().is_some() && parts.all(|part| copied.contains(&part));
-            is_copied.then(|| Change::Adopt(acl.clone(), is_whole))
+            is_copied.then(|| AclChange::Adopt(acl.clone(), is_whole))
         };
         let own = self.image.acls().iter().filter(|acl| !owned.contains(acl));
         own.filter_map(adoption).collect()

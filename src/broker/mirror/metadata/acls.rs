@@ -222,7 +222,7 @@ pub(in crate::mirror) fn owned(image: &Image, mirror: &str) -> BTreeSet<Acl> {
 
 /// A change of one ACL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::mirror) enum Change {
+pub(in crate::mirror) enum AclChange {
     Add(Acl),
     Remove(Acl),
     /// The ACL stays, and is this cluster's own.
@@ -239,7 +239,7 @@ pub(super) fn is_shared(image: &Image, mirror: &str, acl: &Acl) -> bool {
     stored::names(image).iter().any(|other| other != mirror && owns(other))
 }
 
-impl Change {
+impl AclChange {
     pub(in crate::mirror) fn acl(&self) -> &Acl {
         let (Self::Add(acl) | Self::Remove(acl) | Self::Disown(acl) | Self::Create(acl) | Self::Adopt(acl, _)) = self;
         acl
@@ -297,7 +297,7 @@ pub(in crate::mirror) fn changes(
     owned: &BTreeSet<Acl>,
     wanted: &BTreeSet<Acl>,
     orphans: &BTreeSet<String>,
-) -> [Vec<Change>; 2] {
+) -> [Vec<AclChange>; 2] {
     let denies = |acl: &&Acl| acl.permission == Permission::Deny;
     let (denials, allows): (Vec<_>, Vec<_>) = wanted.iter().partition(denies);
     let (lifted, revoked): (Vec<_>, Vec<_>) = owned.difference(wanted).partition(denies);
@@ -307,8 +307,8 @@ pub(in crate::mirror) fn changes(
     let allows = allows.into_iter().filter(|acl| !is_of_orphan(acl));
     let lifted = lifted.into_iter().filter(|acl| !is_of_orphan(acl));
     let (add, remove) = (
-        |acl: &Acl| Change::Add(acl.clone()),
-        |acl: &Acl| Change::Remove(acl.clone()),
+        |acl: &Acl| AclChange::Add(acl.clone()),
+        |acl: &Acl| AclChange::Remove(acl.clone()),
     );
     [
         denials
@@ -399,7 +399,7 @@ mod tests {
 
     #[test]
     fn an_open_cluster_keeps_a_placeholder_until_another_acl_covers_the_resource() {
-        let apply = |image: &Image, change: Change, is_open| {
+        let apply = |image: &Image, change: AclChange, is_open| {
             image.apply(&change.records(image, "dr", is_open).expect("it is valid"))
         };
         let all = |image: &Image| Vec::from_iter(image.acls().iter().cloned());
@@ -408,13 +408,13 @@ mod tests {
             acl(Allow, "ann", Group, "app+"),
             placeholder(Group, PatternType::Prefixed, "app"),
         );
-        let copied = apply(&empty, Change::Add(last.clone()), true);
-        assert_eq!(all(&apply(&copied, Change::Remove(last.clone()), false)), []);
-        let revoked = apply(&copied, Change::Remove(last), true);
+        let copied = apply(&empty, AclChange::Add(last.clone()), true);
+        assert_eq!(all(&apply(&copied, AclChange::Remove(last.clone()), false)), []);
+        let revoked = apply(&copied, AclChange::Remove(last), true);
         assert_eq!(all(&revoked), std::slice::from_ref(&stand_in));
         for (name, is_enough) in [("app", false), ("apple+", false), ("ap+", true), ("*", true)] {
-            let other = apply(&revoked, Change::Add(acl(Allow, "bob", Group, name)), true);
-            let after = apply(&other, Change::Remove(stand_in.clone()), true);
+            let other = apply(&revoked, AclChange::Add(acl(Allow, "bob", Group, name)), true);
+            let after = apply(&other, AclChange::Remove(stand_in.clone()), true);
             assert_eq!(after.acls().contains(&stand_in), !is_enough, "{name}");
         }
     }
@@ -427,8 +427,8 @@ mod tests {
         let owned = BTreeSet::from([revoked.clone(), lifted.clone(), of_orphan]);
         let wanted = BTreeSet::from([allowed.clone(), denied.clone(), acl(Allow, "bob", Topic, "gone")]);
         let expected = [
-            vec![Change::Add(denied), Change::Remove(revoked)],
-            vec![Change::Add(allowed), Change::Remove(lifted)],
+            vec![AclChange::Add(denied), AclChange::Remove(revoked)],
+            vec![AclChange::Add(allowed), AclChange::Remove(lifted)],
         ];
         assert_eq!(changes(&owned, &wanted, &BTreeSet::from(["gone".into()])), expected);
     }

@@ -40,9 +40,9 @@ use crate::{
             stored::{Link, Spec},
         },
         shared::{
-            calls::{self, Kind, Results},
+            calls::{self, MirrorCallKind, Results},
             reports,
-            state::{Mirrors, Progress},
+            state::{DescriptionsProgress, Mirrors},
         },
     },
     node::services::NodePlatform,
@@ -134,7 +134,7 @@ async fn rules_of(source: &Source) -> Result<Option<Vec<Rule>>, MirrorError> {
     Ok(Some(rules.collect()))
 }
 
-enum Found {
+enum SourceDescriptions {
     Nothing,
     /// The source does not tell a user without rights whether it has the topic. Most have none.
     Hidden,
@@ -150,25 +150,27 @@ async fn original<P: NodePlatform>(
     (name, cluster_id): (&str, &str),
     spec: &Spec,
     source: &Source,
-) -> Result<Found, MirrorError> {
+) -> Result<SourceDescriptions, MirrorError> {
     let (view, selection) = (mirrors.context.view(), Selection::of(spec)?);
     let is_copy = match view.image.topic(TOPIC) {
         Some(topic) => view.image.mirrored().mirror_of(&topic.id) == Some(name),
         None => selection.named.contains(TOPIC),
     };
     if is_copy || selection.excludes(TOPIC) {
-        return Ok(Found::Nothing);
+        return Ok(SourceDescriptions::Nothing);
     }
     let topics = source.metadata(Some(cluster_id), Some(vec![TOPIC])).await?.topics;
     let topic = match topics.into_iter().find(|topic| source::name_of(topic) == TOPIC) {
-        Some(topic) if topic.error_code == ResponseError::TopicAuthorizationFailed.code() => return Ok(Found::Hidden),
+        Some(topic) if topic.error_code == ResponseError::TopicAuthorizationFailed.code() => {
+            return Ok(SourceDescriptions::Hidden);
+        }
         Some(topic) if topic.error_code != ResponseError::UnknownTopicOrPartition.code() => topic,
-        _ => return Ok(Found::Nothing),
+        _ => return Ok(SourceDescriptions::Nothing),
     };
     MirrorError::check(topic.error_code, || TOPIC.into())?;
     let there = if spec.skips_acls { None } else { rules_of(source).await? };
     let Some(there) = there else {
-        return Ok(Found::Topic { topic, has_acls: false });
+        return Ok(SourceDescriptions::Topic { topic, has_acls: false });
     };
     let covering = AclFilter {
         resource: Some(ResourceType::Topic),
@@ -184,7 +186,7 @@ async fn original<P: NodePlatform>(
     let is_open = !access.is_on || access.allows_without_acl;
     let has_acls = !there.is_empty();
     match stranger(&here, &there, is_open, selection.has_topic(TOPIC)) {
-        None => Ok(Found::Topic { topic, has_acls }),
+        None => Ok(SourceDescriptions::Topic { topic, has_acls }),
         Some(reader) => Err(MirrorError::refused(format!(
             "{reader} may read {TOPIC} here, but the source's ACLs do not allow that: make the ACLs of that topic agree"
         ))),
@@ -207,7 +209,7 @@ pub(in crate::mirror) async fn note<P: NodePlatform>(
 ) -> Option<String> {
     let copies_all_acls = spec.is_all && steward::site(mirrors, &mirrors.context.view().image, names.0).is_alone();
     match original(mirrors, names, spec, source).await {
-        Ok(Found::Topic { has_acls: true, .. }) if !copies_all_acls => Some(format!(
+        Ok(SourceDescriptions::Topic { has_acls: true, .. }) if !copies_all_acls => Some(format!(
             "the descriptions of rkyv types are added to this cluster's {TOPIC}, whose ACLs are not copied: allow \
              producers Write and readers Read on it with `millrace acl add`"
         )),
@@ -250,16 +252,17 @@ async fn copy<P: NodePlatform>(
 ) -> Result<(), MirrorError> {
     let found = original(mirrors, (name, &link.cluster_id), &link.spec, source).await?;
     let mirror = mirrors.running.borrow().get(name).cloned().unwrap_or_default();
-    mirror.descriptions.borrow_mut().denied_at = matches!(found, Found::Hidden).then(|| mirrors.context.now());
-    let Found::Topic { topic, .. } = found else {
+    mirror.descriptions.borrow_mut().denied_at =
+        matches!(found, SourceDescriptions::Hidden).then(|| mirrors.context.now());
+    let SourceDescriptions::Topic { topic, .. } = found else {
         return Ok(());
     };
     let key = own_topic(mirrors, name, link).await?;
     let (mut progress, topic_ids) = (mirror.descriptions.take(), (topic.topic_id, key.topic));
     if progress.topic_ids != topic_ids {
-        progress = Progress {
+        progress = DescriptionsProgress {
             topic_ids,
-            ..Progress::default()
+            ..DescriptionsProgress::default()
         };
     }
     let outcome = catch_up(mirrors, (name, key), (source, &topic), &mut progress).await;
@@ -305,7 +308,7 @@ async fn catch_up<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, key): (&str, PartitionKey),
     (source, topic): (&Source, &MetadataResponseTopic),
-    progress: &mut Progress,
+    progress: &mut DescriptionsProgress,
 ) -> Result<(), MirrorError> {
     let (leader, current_leader_epoch) = source::leader_of(topic, 0)?;
     let (mut end, mut has_restarted) = (None, false);
@@ -392,7 +395,7 @@ async fn write<P: NodePlatform>(
     let mut pauses = RETRIES.into_iter();
     loop {
         let texts = descriptions.iter().map(|(_, text)| (key, text));
-        let results: Results<()> = calls::to_leaders(mirrors, name, Kind::Describe, texts).await;
+        let results: Results<()> = calls::to_leaders(mirrors, name, MirrorCallKind::Describe, texts).await;
         match (results.into_iter().find_map(Result::err), pauses.next()) {
             (None, _) => return Ok(()),
             (Some(error), Some(pause)) if error.is_passing() => mirrors.context.sleep(pause).await,

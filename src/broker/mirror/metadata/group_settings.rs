@@ -117,7 +117,7 @@ impl Described {
 }
 
 /// The groups of the source, as one round has found them.
-pub(super) struct Found<'a> {
+pub(super) struct SourceGroups<'a> {
     pub listed: &'a [(i32, ListedGroup)],
     /// Those that read the copies.
     pub readers: &'a [&'a ListedGroup],
@@ -130,7 +130,7 @@ pub(super) async fn follow<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
     source: &Source,
-    found: Found<'_>,
+    found: SourceGroups<'_>,
 ) -> Result<Described, MirrorError> {
     let (view, selection) = (mirrors.context.view(), Selection::of(&link.spec)?);
     let listed = BTreeSet::from_iter(found.listed.iter().map(|(_, group)| &*group.group_id));

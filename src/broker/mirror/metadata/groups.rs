@@ -30,7 +30,7 @@ use crate::{
             stored::{Link, Phase},
         },
         shared::{
-            calls::{self, Key, Kind, Results, Subject},
+            calls::{self, Key, MirrorCallKind, Results, Subject},
             state::Mirrors,
         },
     },
@@ -57,7 +57,7 @@ pub(in crate::mirror) struct GroupOffset {
 
 /// What became of an offset.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::mirror) enum Outcome {
+pub(in crate::mirror) enum OffsetOutcome {
     Committed,
     /// The group reads the partition here: it has members or has read further, and has an offset of its own.
     Moved,
@@ -299,7 +299,7 @@ pub(in crate::mirror) async fn copy<P: NodePlatform>(
         false => group_settings::configured(source).await?,
     };
     known.hides_configured = configured.is_none();
-    let with_settings = group_settings::Found {
+    let with_settings = group_settings::SourceGroups {
         listed: &groups,
         readers: &readers,
         configured: configured.as_ref(),
@@ -352,17 +352,17 @@ pub(in crate::mirror) async fn copy<P: NodePlatform>(
         .into_iter()
         .map(|offset| (coordinator(&offset.group), offset))
         .collect();
-    let outcomes = calls::scatter(mirrors, (name, Some(link.phase)), Kind::Commit, &new).await;
+    let outcomes = calls::scatter(mirrors, (name, Some(link.phase)), MirrorCallKind::Commit, &new).await;
     for ((_, offset), outcome) in new.into_iter().zip(outcomes) {
         let group = &offset.group;
         match outcome {
-            Ok(Outcome::Committed) => _ = copied.insert(offset),
-            Ok(Outcome::Moved) => {
+            Ok(OffsetOutcome::Committed) => _ = copied.insert(offset),
+            Ok(OffsetOutcome::Moved) => {
                 _ = round
                     .notes
                     .insert(format!("group {group} keeps the offsets that it has here"))
             }
-            Ok(Outcome::Blocked) => round.errors.push(MirrorError::not_yet(format!(
+            Ok(OffsetOutcome::Blocked) => round.errors.push(MirrorError::not_yet(format!(
                 "group {group} has members here, so its offsets cannot be copied: stop them until the promotion"
             ))),
             Err(error) => round.errors.push(error.about(format!("group {group}"))),
@@ -377,7 +377,7 @@ pub(in crate::mirror) async fn commit<P: NodePlatform>(
     mirrors: &Rc<Mirrors<P>>,
     subject: Subject,
     offsets: Vec<GroupOffset>,
-) -> Results<Outcome> {
+) -> Results<OffsetOutcome> {
     let (_turn, subject) = (mirrors.committing.acquire(1).await, &subject);
     let one = |offsets| async move {
         match commit_group(mirrors, subject, offsets).await {
@@ -435,21 +435,21 @@ pub(super) fn is_from_source(image: &Image, key: PartitionKey, own: &Committed) 
 }
 
 /// What becomes of the source's offset, given the group's `own` one.
-fn decide(own: Option<(Origin, i64)>, has_members: bool, source: &GroupOffset) -> Outcome {
+fn decide(own: Option<(Origin, i64)>, has_members: bool, source: &GroupOffset) -> OffsetOutcome {
     let outcome = match own {
-        Some((Origin::Client, own)) if own > source.offset && source.is_idle => Outcome::Moved,
-        _ if !has_members => Outcome::Committed,
-        Some((Origin::Client, _)) => Outcome::Moved,
-        Some((Origin::BeforeReversal, own)) if own <= source.offset => Outcome::Moved,
-        Some((Origin::Copied, own)) if own == source.offset => Outcome::Moved,
-        _ => Outcome::Blocked,
+        Some((Origin::Client, own)) if own > source.offset && source.is_idle => OffsetOutcome::Moved,
+        _ if !has_members => OffsetOutcome::Committed,
+        Some((Origin::Client, _)) => OffsetOutcome::Moved,
+        Some((Origin::BeforeReversal, own)) if own <= source.offset => OffsetOutcome::Moved,
+        Some((Origin::Copied, own)) if own == source.offset => OffsetOutcome::Moved,
+        _ => OffsetOutcome::Blocked,
     };
     assert!(
-        outcome != Outcome::Committed || !has_members,
+        outcome != OffsetOutcome::Committed || !has_members,
         "members own the offsets of their group"
     );
     assert!(
-        outcome != Outcome::Moved || own.is_some(),
+        outcome != OffsetOutcome::Moved || own.is_some(),
         "a group without an offset would begin elsewhere"
     );
     outcome
@@ -460,7 +460,7 @@ async fn commit_group<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     subject: &Subject,
     offsets: &[GroupOffset],
-) -> Result<Vec<Outcome>, MirrorError> {
+) -> Result<Vec<OffsetOutcome>, MirrorError> {
     let (coordinator, replication) = (mirrors.node.coordinator(), &mirrors.node.replication);
     let (groups, group, view) = (&coordinator.groups, &*offsets[0].group, mirrors.context.view());
     let outcome = |here: Option<&Group>, offset: &GroupOffset| {
@@ -471,14 +471,14 @@ async fn commit_group<P: NodePlatform>(
         decide(own, here.is_some_and(|here| here.member_count() > 0), offset)
     };
     let look = |here: Option<&Group>| offsets.iter().map(|offset| outcome(here, offset)).collect();
-    let outcomes: Vec<Outcome> = groups.read(replication, group, look).await.map_err(refusal)?;
+    let outcomes: Vec<OffsetOutcome> = groups.read(replication, group, look).await.map_err(refusal)?;
     let is_copy = |offset: &GroupOffset| mirrors.is_copy(&offset.key.into());
     if mirrors.phase(&subject.name) != subject.phase || !offsets.iter().all(is_copy) {
         return Err(MirrorError::Overtaken {
             name: subject.name.clone(),
         });
     }
-    let due = (offsets.iter().zip(&outcomes)).filter(|(_, outcome)| **outcome == Outcome::Committed);
+    let due = (offsets.iter().zip(&outcomes)).filter(|(_, outcome)| **outcome == OffsetOutcome::Committed);
     let due: Vec<(PartitionKey, &GroupOffset)> = due.map(|(offset, _)| (offset.key.into(), offset)).collect();
     if offsets[0].is_share && !due.is_empty() {
         let starts = due.iter().map(|(key, start)| (*key, Offset(start.offset))).collect();

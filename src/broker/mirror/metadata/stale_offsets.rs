@@ -28,7 +28,7 @@ use crate::{
             stored::{Link, Part},
         },
         shared::{
-            calls::{self, Kind, Results, Subject},
+            calls::{self, MirrorCallKind, Results, Subject},
             state::Mirrors,
         },
     },
@@ -137,7 +137,7 @@ pub(in crate::mirror) async fn remove<P: NodePlatform>(
                 offsets.partitions[index].leader,
                 (index as u32, groups.keys().next_back().cloned()),
             )];
-            let pages: Results<Page> = calls::scatter(mirrors, subject, Kind::Held, &item).await;
+            let pages: Results<Page> = calls::scatter(mirrors, subject, MirrorCallKind::Held, &item).await;
             let page;
             (page, has_more) = pages.into_iter().next().expect("one item has one result")?;
             groups.extend(page);
@@ -166,7 +166,7 @@ pub(in crate::mirror) async fn remove<P: NodePlatform>(
         let coordinator = offsets.partitions[partition_of(&group, count) as usize].leader;
         due.extend((!held.copied.is_empty()).then_some((coordinator, (group, held.copied))));
     }
-    let outcomes: Results<bool> = calls::scatter(mirrors, subject, Kind::Forget, &due).await;
+    let outcomes: Results<bool> = calls::scatter(mirrors, subject, MirrorCallKind::Forget, &due).await;
     let mut deleted = Vec::new();
     for ((_, (group, topics)), is_deleted) in due.iter().zip(outcomes) {
         if !is_deleted.map_err(|error| error.about(format!("group {group}")))? {

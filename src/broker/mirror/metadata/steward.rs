@@ -14,8 +14,8 @@ use millrace_cluster::{
 use millrace_engine::host::Host;
 
 use super::{
-    acl_plan::{Found, Plan, Site},
-    acls::{Change, Listed},
+    acl_plan::{Plan, Site, SourceAcls},
+    acls::{AclChange, Listed},
     descriptions,
     groups::{self, Ends, Known},
     moved_rights,
@@ -306,7 +306,7 @@ pub(in crate::mirror) async fn plan_acls<P: NodePlatform>(
         groups.as_ref().err().cloned(),
         survey.topics.iter().filter(|topic| !topic.is_taken(&image, name)),
     );
-    let found = Found {
+    let found = SourceAcls {
         listed,
         is_all: spec.is_all,
         topics: free.map(|topic| topic.name.clone()).collect(),
@@ -409,7 +409,7 @@ pub(in crate::mirror) async fn change_acls<P: NodePlatform>(
     mirrors: &Mirrors<P>,
     (name, link): (&str, &Link),
     decided: &Image,
-    mut changes: Vec<Change>,
+    mut changes: Vec<AclChange>,
 ) -> Vec<MirrorError> {
     let (mirror, view) = (name.to_owned(), mirrors.context.view());
     let is_open = mirrors.access.allows_without_acl;

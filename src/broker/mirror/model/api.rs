@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::keep::Keeps;
-pub use super::{error::Refusal, stored::Spec};
+pub use super::{error::MirrorRefusal, stored::Spec};
 use crate::commands::Arguments;
 
 /// A command for the mirror `name`.
@@ -89,7 +89,7 @@ pub enum Action {
         topics: Vec<String>,
         version: Option<u64>,
     },
-    /// From an old source to the promoted mirror: [`History`].
+    /// From an old source to the promoted mirror: [`SourceHistory`].
     History,
 }
 
@@ -170,7 +170,7 @@ pub struct TopicEnds {
 
 /// What a promoted mirror knows of its source.
 #[derive(Debug, Serialize, Deserialize)]
-pub(in crate::mirror) struct History {
+pub(in crate::mirror) struct SourceHistory {
     /// Its `keep_ms` is the longer one of `keeps`, for a broker that does not know those.
     pub spec: Spec,
     #[serde(default)]

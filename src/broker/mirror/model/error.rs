@@ -70,7 +70,7 @@ pub(in crate::mirror) enum MirrorError {
 
 /// Why a command has failed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Refusal {
+pub struct MirrorRefusal {
     pub reason: String,
     /// The same command may succeed soon.
     pub is_passing: bool,
@@ -143,7 +143,7 @@ impl MirrorError {
 
     fn reworded(&self, reason: String) -> Self {
         let is_passing = self.is_passing();
-        Refusal { reason, is_passing }.into()
+        MirrorRefusal { reason, is_passing }.into()
     }
 
     /// Says what the error is about.
@@ -220,8 +220,8 @@ impl From<Stopping> for MirrorError {
     }
 }
 
-impl From<Refusal> for MirrorError {
-    fn from(Refusal { reason, is_passing }: Refusal) -> Self {
+impl From<MirrorRefusal> for MirrorError {
+    fn from(MirrorRefusal { reason, is_passing }: MirrorRefusal) -> Self {
         if is_passing {
             Self::NotYet { reason }
         } else {
@@ -230,7 +230,7 @@ impl From<Refusal> for MirrorError {
     }
 }
 
-impl From<MirrorError> for Refusal {
+impl From<MirrorError> for MirrorRefusal {
     fn from(error: MirrorError) -> Self {
         let (reason, is_passing) = (error.to_string(), error.is_passing());
         Self { reason, is_passing }

@@ -26,12 +26,12 @@ use crate::{
     error::BrokerError,
     mirror::{
         client::{
-            session::{self, Entry, Session},
+            session::{self, FetchedPartition, SourceSession},
             source::{self, Source, Wanted},
         },
         history::{
             continuity::LastBatch,
-            position::{Fault, Position, Step},
+            position::{Fault, NextAppend, Position},
             track::Track,
         },
         model::{
@@ -95,8 +95,8 @@ pub(super) struct Asked {
 }
 
 impl Asked {
-    pub(super) fn entry(&self, partition_max_bytes: i32) -> Entry {
-        Entry {
+    pub(super) fn entry(&self, partition_max_bytes: i32) -> FetchedPartition {
+        FetchedPartition {
             topic: Arc::clone(&self.topic),
             topic_id: self.source_id,
             partition: FetchPartition {
@@ -126,7 +126,7 @@ pub(super) struct Fetched {
 /// What a lane keeps from one round to the next.
 #[derive(Default)]
 struct Pipeline {
-    session: Session,
+    session: SourceSession,
     window: Window,
     fetched: Vec<Fetched>,
     /// When the last response came, by the host's uptime, and for how long the source wants no fetch from then on.
@@ -632,7 +632,7 @@ impl<P: NodePlatform> Lane<P> {
         Ok(appended)
     }
 
-    async fn append(&self, asked: &Asked, step: Step) -> Result<Option<Appended>, MirrorError> {
+    async fn append(&self, asked: &Asked, step: NextAppend) -> Result<Option<Appended>, MirrorError> {
         if step.offsets.is_empty() {
             return Ok(None);
         }

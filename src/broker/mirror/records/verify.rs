@@ -22,7 +22,7 @@ use crate::{
             stored::{self, Copied, Phase},
         },
         shared::{
-            calls::{self, Kind},
+            calls::{self, MirrorCallKind},
             missing, reports,
             state::Mirrors,
         },
@@ -91,7 +91,7 @@ pub(in crate::mirror) async fn verify<P: NodePlatform>(
         step.cursor.offset = step.cursor.offset.max(starts[&named(&step.cursor)]);
         step.cursor.source_end = step.cursor.source_end.or(ends.get(&named(&step.cursor)).copied());
     }
-    calls::to_leaders(mirrors, name, Kind::Compare, steps.into_iter())
+    calls::to_leaders(mirrors, name, MirrorCallKind::Compare, steps.into_iter())
         .await
         .into_iter()
         .collect()

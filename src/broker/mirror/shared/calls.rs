@@ -1,4 +1,4 @@
-//! Calls between the nodes of this cluster about a mirror. A call is the number of its [`Kind`] and
+//! Calls between the nodes of this cluster about a mirror. A call is the number of its [`MirrorCallKind`] and
 //! JSON with a list of items, and its response has a result for each item.
 
 use std::{collections::BTreeMap, rc::Rc};
@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::state::Mirrors;
 use crate::{
     error::BrokerError,
-    mirror::model::{api::Refusal, error::MirrorError, stored::Phase},
+    mirror::model::{api::MirrorRefusal, error::MirrorError, stored::Phase},
     node::services::NodePlatform,
     replication::{calls::Channel, node_calls},
 };
@@ -25,7 +25,7 @@ const AT_ONCE: usize = 4;
 pub(in crate::mirror) type Results<R> = Vec<Result<R, MirrorError>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::mirror) enum Kind {
+pub(in crate::mirror) enum MirrorCallKind {
     Report = 0,
     Abort = 1,
     Compare = 2,
@@ -37,7 +37,7 @@ pub(in crate::mirror) enum Kind {
     Forget = 8,
 }
 
-impl Kind {
+impl MirrorCallKind {
     pub(in crate::mirror) fn of(call: &[u8]) -> Option<Self> {
         let all = [
             Self::Report,
@@ -88,7 +88,7 @@ fn json(value: &impl Serialize) -> Vec<u8> {
 pub(in crate::mirror) async fn scatter<P: NodePlatform, T: Serialize, R: DeserializeOwned>(
     mirrors: &Mirrors<P>,
     (name, phase): (&str, Option<Phase>),
-    kind: Kind,
+    kind: MirrorCallKind,
     items: &[(Option<NodeId>, T)],
 ) -> Results<R> {
     let (name, version) = (name.to_owned(), mirrors.context.view().image.version);
@@ -112,7 +112,7 @@ pub(in crate::mirror) async fn scatter<P: NodePlatform, T: Serialize, R: Deseria
         let response = response
             .map_err(|error| MirrorError::Node { node, error })
             .and_then(|response| {
-                let results = serde_json::from_slice::<Vec<Result<R, Refusal>>>(&response).ok();
+                let results = serde_json::from_slice::<Vec<Result<R, MirrorRefusal>>>(&response).ok();
                 (results.filter(|results| results.len() == places.len()))
                     .ok_or_else(|| MirrorError::refused(format!("node {node} cannot read a call: upgrade all brokers")))
             });
@@ -133,7 +133,7 @@ pub(in crate::mirror) async fn scatter<P: NodePlatform, T: Serialize, R: Deseria
 pub(in crate::mirror) async fn to_leaders<P: NodePlatform, T: Serialize, R: DeserializeOwned>(
     mirrors: &Mirrors<P>,
     name: &str,
-    kind: Kind,
+    kind: MirrorCallKind,
     items: impl Iterator<Item = (PartitionKey, T)>,
 ) -> Results<R> {
     let view = mirrors.context.view();
@@ -155,7 +155,7 @@ pub(in crate::mirror) async fn respond<P: NodePlatform, T: DeserializeOwned, R: 
         Ok(()) => work(subject, items).await,
         Err(error) => items.iter().map(|_| Err(error.clone())).collect(),
     };
-    let results: Vec<_> = results.into_iter().map(|r| r.map_err(Refusal::from)).collect();
+    let results: Vec<_> = results.into_iter().map(|r| r.map_err(MirrorRefusal::from)).collect();
     json(&results).into()
 }
 

@@ -11,7 +11,7 @@ use millrace_engine::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    calls::{self, Kind, Results},
+    calls::{self, MirrorCallKind, Results},
     state::Mirrors,
 };
 use crate::{
@@ -19,7 +19,7 @@ use crate::{
     mirror::{
         history::track::Track,
         model::{
-            api::Refusal,
+            api::MirrorRefusal,
             error::MirrorError,
             stored::{Copied, Part, Phase},
         },
@@ -27,7 +27,7 @@ use crate::{
     node::services::NodePlatform,
     partitions::{self, Isolation, Read, append::AppendRequest},
     replication::slot::Slot,
-    tiering::reads::reader::Reader,
+    tiering::reads::reader::StoreReader,
 };
 
 /// Longest wait for the commit of aborts. It is below the timeout of a call between nodes.
@@ -48,7 +48,7 @@ pub(in crate::mirror) struct Report {
     /// For how long the source has been seen not to grow.
     pub still_ms: u64,
     pub lag_ms: Option<u64>,
-    pub problem: Option<Refusal>,
+    pub problem: Option<MirrorRefusal>,
 }
 
 impl Report {
@@ -63,7 +63,7 @@ pub(in crate::mirror) type OfTopic<R> = (Copied, Results<R>);
 async fn ask_all<P: NodePlatform, R: DeserializeOwned>(
     mirrors: &Mirrors<P>,
     (name, part): (&str, Part<'_>),
-    kind: Kind,
+    kind: MirrorCallKind,
 ) -> Vec<OfTopic<R>> {
     let topics = Copied::of_part(&mirrors.context.view().image, name, part);
     let keys = topics.iter().flat_map(Copied::keys).map(|key| (key, ()));
@@ -80,7 +80,7 @@ async fn ask_all<P: NodePlatform, R: DeserializeOwned>(
 
 /// The reports of all partitions of a mirror. Each leader has at least this shard's metadata.
 pub(in crate::mirror) async fn gather<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Vec<OfTopic<Report>> {
-    ask_all(mirrors, (name, None), Kind::Report).await
+    ask_all(mirrors, (name, None), MirrorCallKind::Report).await
 }
 
 /// As [`gather`] for a part of the topics, but fails unless every leader has responded.
@@ -89,7 +89,7 @@ pub(in crate::mirror) async fn complete<P: NodePlatform>(
     of: (&str, Part<'_>),
 ) -> Result<Vec<(Copied, Vec<Report>)>, MirrorError> {
     let whole = |(topic, reports): OfTopic<Report>| Ok((topic, reports.into_iter().collect::<Result<_, _>>()?));
-    ask_all(mirrors, of, Kind::Report)
+    ask_all(mirrors, of, MirrorCallKind::Report)
         .await
         .into_iter()
         .map(whole)
@@ -98,7 +98,7 @@ pub(in crate::mirror) async fn complete<P: NodePlatform>(
 
 /// Aborts the open transactions in all partitions of a mirror that is failing over.
 pub(in crate::mirror) async fn abort_all<P: NodePlatform>(mirrors: &Mirrors<P>, name: &str) -> Result<(), MirrorError> {
-    let results = ask_all::<P, ()>(mirrors, (name, None), Kind::Abort).await;
+    let results = ask_all::<P, ()>(mirrors, (name, None), MirrorCallKind::Abort).await;
     results.into_iter().flat_map(|(_, results)| results).collect()
 }
 
@@ -141,7 +141,7 @@ pub(in crate::mirror) async fn read<P: NodePlatform>(
     };
     let given = partitions::read_waiting(
         &mirrors.node.replication,
-        &Reader::Broker,
+        &StoreReader::Broker,
         &read,
         Isolation::Uncommitted,
         patience,

@@ -48,7 +48,7 @@ pub(crate) struct AccessControl {
 /// How far a shard has read the source's topic of descriptions. Another shard or node starts from
 /// the beginning, and compaction removes what it repeats.
 #[derive(Default)]
-pub(in crate::mirror) struct Progress {
+pub(in crate::mirror) struct DescriptionsProgress {
     /// The topic's ids at the source and here.
     pub topic_ids: (Uuid, Uuid),
     pub offset: i64,
@@ -66,7 +66,7 @@ pub(in crate::mirror) struct Mirror {
     /// The source's brokers that a task fetches from.
     pub lanes: RefCell<BTreeSet<i32>>,
     pub fetched_bytes: Cell<u64>,
-    pub descriptions: RefCell<Progress>,
+    pub descriptions: RefCell<DescriptionsProgress>,
     /// What the steward could not copy in its last round, on the first shard of the quorum's leader.
     pub problems: RefCell<Vec<String>>,
     /// The node's connections and the time of their start, on the first shard.

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::QuorumDriver;
 use crate::shard::{
-    set_aside::{self, Entry, Form},
+    set_aside::{self, Form, SetAsideRecords},
     topics::METADATA_KEY,
 };
 
@@ -50,10 +50,10 @@ impl QuorumDriver {
     }
 }
 
-async fn save(host: &impl Host, data_dir: &Path, changes: &DroppedChanges) -> io::Result<Entry> {
+async fn save(host: &impl Host, data_dir: &Path, changes: &DroppedChanges) -> io::Result<SetAsideRecords> {
     let text = String::from_iter(changes.records.iter().map(|record| describe(record) + "\n"));
     let offset = |index: u64| Offset(index.cast_signed());
-    let entry = Entry {
+    let entry = SetAsideRecords {
         topic: TOPIC.into(),
         key: METADATA_KEY,
         offsets: offset(changes.indexes.start)..offset(changes.indexes.end),

@@ -25,8 +25,8 @@ use millrace_engine::{LeaderEpoch, PartitionKey, sync::Budget};
 use self::{
     draft::{Draft, Pushed},
     keeping::Keeping,
-    progress::{Progress, Taken},
-    source::{Outage, Source},
+    progress::{LetterProgress, Taken},
+    source::{JobReader, Outage},
 };
 pub use self::{keeping::AlreadyKept, receiver::Validator};
 use super::store::{TopicCreator, retry};
@@ -134,7 +134,7 @@ impl<P: Platform> DeadLetters<P> {
     /// Writes a letter for each offset of `runs` to the group's dead-letter topic, and waits until they are committed
     /// or meet an obstacle. This shard must lead `source`, and pass the same `kept` each time.
     pub async fn send(&self, group: &str, source: PartitionKey, runs: &[Undelivered], kept: &AlreadyKept) -> Sent {
-        let mut progress = Progress::new(runs);
+        let mut progress = LetterProgress::new(runs);
         let obstacle = self.send_all(group, source, &mut progress, kept).await.err();
         kept.forget_below(progress.due.first().map_or(i64::MAX, |(offset, _)| offset));
         Sent {
@@ -147,7 +147,7 @@ impl<P: Platform> DeadLetters<P> {
         &self,
         group: &str,
         source: PartitionKey,
-        progress: &mut Progress<'_>,
+        progress: &mut LetterProgress<'_>,
         kept: &AlreadyKept,
     ) -> Appended {
         let context = &self.replication.context;
@@ -183,7 +183,7 @@ impl<P: Platform> DeadLetters<P> {
     async fn send_batch<'a>(
         &self,
         sender: &Sender<'_>,
-        progress: &Progress<'a>,
+        progress: &LetterProgress<'a>,
     ) -> Result<(Taken<'a>, Option<DeadLetterError>), DeadLetterError> {
         let context = &self.replication.context;
         // A leader that is cut off must not report its own outage as one of the topic.
@@ -299,11 +299,11 @@ impl<P: Platform> DeadLetters<P> {
         &self,
         draft: &mut Draft<'_, P>,
         sender: &Sender<'_>,
-        progress: &Progress<'a>,
+        progress: &LetterProgress<'a>,
     ) -> Result<Taken<'a>, DeadLetterError> {
         let needs_jobs = draft.copies || draft.keeping.is_some();
         let _reading = self.reading.acquire(needs_jobs.into()).await;
-        let mut source = Source::new(&self.replication, sender.key, sender.epoch);
+        let mut source = JobReader::new(&self.replication, sender.key, sender.epoch);
         let mut taken = Taken {
             count: 0,
             rest: progress.due,

@@ -32,14 +32,14 @@ pub(super) struct Taken<'a> {
     pub(super) rest: Due<'a>,
 }
 
-pub(super) struct Progress<'a> {
+pub(super) struct LetterProgress<'a> {
     pub(super) due: Due<'a>,
     /// A topic refuses a whole batch for one letter. Halving lets the letters before that one through.
     pub(super) letters_max: usize,
     pub(super) written: usize,
 }
 
-impl<'a> Progress<'a> {
+impl<'a> LetterProgress<'a> {
     pub(super) fn new(runs: &'a [Undelivered]) -> Self {
         Self {
             due: Due::all(runs),

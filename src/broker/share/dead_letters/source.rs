@@ -19,7 +19,7 @@ use crate::{
     partitions::{self, Given, Isolation, Read, Sharing},
     replication::{Replication, services::Platform},
     shard::decompression::{self, BatchLimits, DecompressionError, Holds, Reservation},
-    tiering::reads::reader::Reader,
+    tiering::reads::reader::StoreReader,
 };
 
 /// What a dead letter copies of a record.
@@ -72,14 +72,14 @@ struct Batch {
 }
 
 /// Holds one batch at a time, so rising offsets are cheap.
-pub(super) struct Source<'a, P: Platform> {
+pub(super) struct JobReader<'a, P: Platform> {
     replication: &'a Rc<Replication<P>>,
     key: PartitionKey,
     epoch: LeaderEpoch,
     batch: Option<Batch>,
 }
 
-impl<'a, P: Platform> Source<'a, P> {
+impl<'a, P: Platform> JobReader<'a, P> {
     pub(super) fn new(replication: &'a Rc<Replication<P>>, key: PartitionKey, epoch: LeaderEpoch) -> Self {
         Self {
             replication,
@@ -119,7 +119,7 @@ impl<'a, P: Platform> Source<'a, P> {
         };
         let given = partitions::read(
             self.replication,
-            &Reader::Broker,
+            &StoreReader::Broker,
             &[read],
             Isolation::Uncommitted,
             Sharing::InOrder,

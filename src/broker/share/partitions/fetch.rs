@@ -24,7 +24,7 @@ use crate::{
     error::BrokerError,
     partitions::{self, Read},
     replication::services::Platform,
-    tiering::reads::reader::Reader,
+    tiering::reads::reader::StoreReader,
 };
 
 /// Rounds of reads that find only holes, after which a fetch returns empty and lets others read.
@@ -292,7 +292,7 @@ impl<P: Platform> Fetching<'_, P> {
             true => Duration::ZERO,
             false => DOWNLOAD_PATIENCE,
         };
-        let reader = Reader::Worker(self.fetch.holder.0);
+        let reader = StoreReader::Worker(self.fetch.holder.0);
         let reading = partitions::read_waiting(replication, &reader, &read, isolation, patience);
         // The worker's earlier downloads may have the room that this one waits for.
         let overtaken = async {

@@ -19,7 +19,7 @@ use millrace_cluster::{
     group::settings::IsolationLevel,
     share::{
         dead_letters::DeadLetterError,
-        partition::{Limits, SharePartition, Version, Waits},
+        partition::{ShareLimits, SharePartition, Version, Waits},
     },
 };
 use millrace_engine::{
@@ -155,7 +155,7 @@ impl<P: Platform> Instance<P> {
     }
 
     /// Applies the group's current settings.
-    pub(super) fn refresh_limits(&self) -> Limits {
+    pub(super) fn refresh_limits(&self) -> ShareLimits {
         let settings = self.replication.context.group_settings(&self.group);
         let share = &settings.share;
         self.waits.set(settings.waits);
@@ -164,7 +164,7 @@ impl<P: Platform> Instance<P> {
             IsolationLevel::ReadUncommitted => Isolation::Uncommitted,
             IsolationLevel::ReadCommitted => Isolation::Committed,
         });
-        Limits {
+        ShareLimits {
             lock_ms: share.record_lock_duration_ms.into(),
             deliveries_max: share.delivery_count_limit,
             locks_max: share.partition_max_record_locks,

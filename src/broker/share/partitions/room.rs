@@ -76,7 +76,7 @@ impl Room {
         used_percent(self.memory.waiting.usage()).max(self.store_percent)
     }
 
-    /// The partition's `Limits::runs_max`.
+    /// The partition's `ShareLimits::runs_max`.
     pub(super) fn runs_max(&self, locks_max: usize) -> usize {
         match self.used_percent() {
             _ if self.memory.ordinary.free() == 0 => RUNS_WHEN_FULL,

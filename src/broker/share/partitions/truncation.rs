@@ -4,7 +4,7 @@
 //! epoch and earlier ones. If it reaches beyond their end, the log has lost records, and the group
 //! would skip the new records that take their offsets.
 
-use millrace_cluster::share::state::{StateError, Stored};
+use millrace_cluster::share::state::{StateError, StoredState};
 use millrace_engine::LeaderEpoch;
 
 use super::{SharePartitions, instance::Instance};
@@ -15,7 +15,7 @@ use crate::replication::services::Platform;
 pub(super) async fn read_checked<P: Platform>(
     shares: &SharePartitions<P>,
     of: &Instance<P>,
-) -> Result<Stored, StateError> {
+) -> Result<StoredState, StateError> {
     let (store, group, key) = (&shares.store, &*of.group, of.slot.key);
     let summary = store.summaries(group, &[key]).await.pop().transpose()?.flatten();
     let Some(summary) = summary.filter(|summary| (0..of.epoch.0).contains(&summary.leader_epoch)) else {
@@ -24,7 +24,8 @@ pub(super) async fn read_checked<P: Platform>(
     let last_used = LeaderEpoch(summary.leader_epoch);
     let (_, end) = of.slot.common_end(last_used);
     // Another state epoch means that an operator has just reset the state.
-    let truncated = |stored: &Stored| (stored.truncated(end.0)).filter(|_| stored.state_epoch == summary.state_epoch);
+    let truncated =
+        |stored: &StoredState| (stored.truncated(end.0)).filter(|_| stored.state_epoch == summary.state_epoch);
     // A read in this leader's epoch overwrites `last_used`, which the next leader needs if this one dies.
     let mut stored = store.read(group, key, last_used).await?;
     if truncated(&stored).is_none() {

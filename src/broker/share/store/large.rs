@@ -4,7 +4,7 @@ use bytes::Bytes;
 use millrace_cluster::{
     metadata::record::{decode, encode},
     share::state::{
-        StateError, Stored, Update,
+        StateError, StoredState, Update,
         large_calls::{LargeAnswer, LargeOperation, LargeRequest, LargeResponse},
     },
 };
@@ -20,8 +20,8 @@ impl<P: Platform> Store<P> {
         group: &str,
         key: PartitionKey,
         leader_epoch: i32,
-        mut stored: Stored,
-    ) -> Result<Stored, StateError> {
+        mut stored: StoredState,
+    ) -> Result<StoredState, StateError> {
         let mut next = stored.continued_at();
         while let Some(offset) = next {
             let read = LargeOperation::ReadFrom { leader_epoch, offset };

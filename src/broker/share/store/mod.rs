@@ -16,8 +16,8 @@ use millrace_cluster::{
     controller::topics::NewTopic,
     metadata::record::{decode, encode},
     share::state::{
-        ShareKey, StateError, Stored, Summary, Update,
-        calls::{Answer, Operation, Request, Response},
+        ShareKey, StateError, StoredState, Summary, Update,
+        calls::{Answer, Operation, Response, StateRequest},
     },
 };
 use millrace_engine::{
@@ -136,7 +136,12 @@ impl<P: Platform> Store<P> {
     /// # Errors
     /// The state does not exist, a later leader or a reset has fenced the caller, or no coordinator
     /// has confirmed the operation in time.
-    pub async fn read(&self, group: &str, key: PartitionKey, leader_epoch: LeaderEpoch) -> Result<Stored, StateError> {
+    pub async fn read(
+        &self,
+        group: &str,
+        key: PartitionKey,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<StoredState, StateError> {
         let leader_epoch = leader_epoch.0;
         match self.run_one(group, key, Operation::Read { leader_epoch }).await? {
             Answer::Stored(first) => self.read_rest(group, key, leader_epoch, first).await,
@@ -203,8 +208,8 @@ impl<P: Platform> Store<P> {
         group: &str,
         key: PartitionKey,
         leader_epoch: LeaderEpoch,
-        kept: Stored,
-    ) -> Result<Stored, StateError> {
+        kept: StoredState,
+    ) -> Result<StoredState, StateError> {
         let start_offset = kept.start_offset.ok_or_else(unexpected)?;
         let reset = Operation::Reset {
             state_epoch: Some(kept.state_epoch),
@@ -332,7 +337,7 @@ impl<P: Platform> Store<P> {
     /// Calls one coordinator. On success there is a result for each operation.
     async fn call(&self, to: PartitionKey, group: &str, operations: Vec<(PartitionKey, Operation)>) -> Response {
         let count = operations.len();
-        let request = Bytes::from(encode(&Request {
+        let request = Bytes::from(encode(&StateRequest {
             group: group.to_owned(),
             operations: operations
                 .into_iter()

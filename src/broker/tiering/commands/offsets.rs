@@ -1,6 +1,6 @@
 //! Tells an operator which offsets a restore brings back, and how many of them retention may delete at once.
 
-use millrace_cluster::metadata::{Image, TopicImage, rows, tier::Part};
+use millrace_cluster::metadata::{Image, TopicImage, rows, tier::TierPart};
 
 use crate::{
     config::{CleanupPolicy, TopicSettings},
@@ -44,13 +44,13 @@ pub(super) fn notes(point: &Image, topic: &TopicImage, settings: &TopicSettings,
 }
 
 /// A page counts only if all its objects have expired.
-fn last_expired<'a>(parts: &[&'a Part], settings: &TopicSettings, now_ms: Option<i64>) -> Option<&'a Part> {
+fn last_expired<'a>(parts: &[&'a TierPart], settings: &TopicSettings, now_ms: Option<i64>) -> Option<&'a TierPart> {
     if !settings.cleanup_policy.contains(&CleanupPolicy::Delete) {
         return None;
     }
-    let end_of = |part: &Part| part.position + part.bytes;
+    let end_of = |part: &TierPart| part.position + part.bytes;
     let end = end_of(parts.last()?);
-    let has_expired = |part: &&Part| {
+    let has_expired = |part: &&TierPart| {
         let age_ms = now_ms.map_or(0, |now_ms| now_ms.saturating_sub(newest_ms(part)));
         let age_ms = u128::try_from(age_ms).unwrap_or(0);
         settings.retention.is_some_and(|time| age_ms > time.as_millis())

@@ -242,7 +242,7 @@ pub(in crate::tiering) fn tail_of(objects: &Catalog, start: Offset, end: Offset)
 pub(in crate::tiering) mod tests {
     use millrace_cluster::metadata::{
         PartitionImage,
-        tier::{ObjectId, Part},
+        tier::{ObjectId, TierPart},
     };
     use millrace_engine::LeaderEpoch;
     use uuid::Uuid;
@@ -259,7 +259,7 @@ pub(in crate::tiering) mod tests {
     pub(in crate::tiering) fn catalog(role: Role, ends: &[i64]) -> Catalog {
         let mut catalog = Catalog::default().emptied(role);
         for end in ends {
-            let mut part = Part::default();
+            let mut part = TierPart::default();
             (part.id, part.base, part.end) = (ObjectId::new(0, catalog.generation, 1), catalog.end, Offset(*end));
             catalog.append(part, &[]);
             catalog.generation += 1;

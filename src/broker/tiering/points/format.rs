@@ -44,7 +44,7 @@ pub(in crate::tiering) struct Point {
 }
 
 #[derive(Archive, Serialize, Deserialize)]
-struct Stored {
+struct StoredPoint {
     /// A whole [`Backup`].
     metadata: Vec<u8>,
     marks: Vec<(Key, Mark)>,
@@ -69,7 +69,7 @@ impl Point {
             interval: Duration::ZERO,
             image: self.image,
         };
-        let stored = Stored {
+        let stored = StoredPoint {
             metadata: backup.encode().into(),
             marks: self.marks.into_iter().map(|(key, mark)| (key.into(), mark)).collect(),
             groups: self.groups,
@@ -79,7 +79,7 @@ impl Point {
     }
 
     pub(in crate::tiering) fn decode(name: &str, sealed: &Bytes) -> Result<Self, RemoteError> {
-        let stored: Stored = decode(&unseal(MAGIC, name, sealed)?).map_err(|e| RemoteError::damaged(name, e))?;
+        let stored: StoredPoint = decode(&unseal(MAGIC, name, sealed)?).map_err(|e| RemoteError::damaged(name, e))?;
         Ok(Self {
             image: Backup::decode(name, &stored.metadata.into())?.image,
             marks: stored.marks.into_iter().map(|(key, mark)| (key.into(), mark)).collect(),

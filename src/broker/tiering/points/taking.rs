@@ -23,7 +23,7 @@ use crate::{
     shard::topics::is_internal,
     tiering::{
         Tiering, backup,
-        error::{CutError, Refusal, TierError},
+        error::{CutError, PointRefusal, TierError},
         garbage::Holder,
         survey::{self, Call, Survey},
     },
@@ -106,7 +106,7 @@ impl Taker {
         };
         match &error {
             TierError::Cut(CutError::Refused {
-                refusal: Refusal::NotUploaded,
+                refusal: PointRefusal::NotUploaded,
                 ..
             }) => {}
             TierError::Cut(CutError::Pending { .. }) => {

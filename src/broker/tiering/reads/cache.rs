@@ -9,7 +9,7 @@ use millrace_engine::{
     sync::{Usage, WaitList},
 };
 
-use super::{entries::Entries, reader::Reader};
+use super::{entries::Entries, reader::StoreReader};
 
 /// How often a download that waits for room looks for holds that have ended.
 const LOOK: Duration = Duration::from_millis(100);
@@ -30,7 +30,7 @@ pub(super) enum Place<'a, K: Ord + Copy, V> {
 pub(super) struct Reservation<'a, K: Ord + Copy, V> {
     cache: &'a Cache<K, V>,
     key: K,
-    reader: Option<&'a Reader>,
+    reader: Option<&'a StoreReader>,
 }
 
 impl<K: Ord + Copy, V: Clone> Reservation<'_, K, V> {
@@ -79,7 +79,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     }
 
     /// Notes that a reader has used a value, and whether it is done with that.
-    pub(super) fn note_use(&self, key: K, reader: &Reader, is_done: bool, now: Duration) {
+    pub(super) fn note_use(&self, key: K, reader: &StoreReader, is_done: bool, now: Duration) {
         let mut entries = self.entries.borrow_mut();
         entries.renew(reader, now);
         if !is_done {
@@ -93,7 +93,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     }
 
     /// Ends a reader's holds of downloaded values.
-    pub(super) fn release_all(&self, reader: &Reader) {
+    pub(super) fn release_all(&self, reader: &StoreReader) {
         if self.entries.borrow_mut().release_all(reader) {
             self.changed.wake_all();
         }
@@ -104,7 +104,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     pub(super) fn reserve_ahead<'a>(
         &'a self,
         (key, bytes): (K, u64),
-        reader: &'a Reader,
+        reader: &'a StoreReader,
         now: Duration,
     ) -> Option<Reservation<'a, K, V>> {
         let mut entries = self.entries.borrow_mut();
@@ -139,7 +139,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
         &'a self,
         host: &impl Host,
         (key, bytes): (K, u64),
-        reader: Option<&'a Reader>,
+        reader: Option<&'a StoreReader>,
         fits: impl Fn(&V) -> bool,
         is_wanted: impl Fn() -> bool,
     ) -> Option<Place<'a, K, V>> {

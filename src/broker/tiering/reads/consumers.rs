@@ -5,7 +5,7 @@
 use std::{ops::Range, rc::Rc, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use millrace_cluster::metadata::tier::{Catalog, Part};
+use millrace_cluster::metadata::tier::{Catalog, TierPart};
 use millrace_engine::{Offset, PartitionKey, host::Host, log::Aborted, shard::Partition};
 
 use super::{
@@ -13,7 +13,7 @@ use super::{
     cache::{Place, Reservation},
     entries::HOLD,
     format::{self, Chunk},
-    reader::{Pass, Reader},
+    reader::{Pass, StoreReader},
 };
 
 /// Chunks that are downloaded ahead of a reader: enough for 100 MB/s from a store with a latency of 50 ms.
@@ -31,14 +31,14 @@ type ChunkKey = (PartitionKey, u64, Offset);
 pub(super) enum Download {
     /// It is queued or in flight. `asked` is when its reader last missed it, by [`Host::uptime`].
     Running {
-        reader: Reader,
+        reader: StoreReader,
         asked: Duration,
     },
     Failed(RemoteError),
 }
 
 /// Records from the store.
-pub(crate) struct Found {
+pub(crate) struct StoreRecords {
     /// Whole batches.
     pub(crate) bytes: Bytes,
     /// The aborted transactions that overlap them.
@@ -64,7 +64,7 @@ impl<H: Host> Remote<H> {
 
     /// Notes that a reader waits for downloads, and can use nothing in the cache. It has moved away from the
     /// chunks that it holds, and they must not keep its downloads waiting.
-    pub(crate) fn note_waiting(&self, reader: &Reader) {
+    pub(crate) fn note_waiting(&self, reader: &StoreReader) {
         self.chunks.release_all(reader);
     }
 
@@ -73,13 +73,13 @@ impl<H: Host> Remote<H> {
     }
 
     /// Notes that a reader has used a chunk, and whether it has reached the end.
-    pub(super) fn note_use(&self, key: PartitionKey, chunk: &Chunk, reader: &Reader, is_done: bool) {
-        let (is_done, now) = (is_done || *reader == Reader::Broker, self.context.host.uptime());
+    pub(super) fn note_use(&self, key: PartitionKey, chunk: &Chunk, reader: &StoreReader, is_done: bool) {
+        let (is_done, now) = (is_done || *reader == StoreReader::Broker, self.context.host.uptime());
         self.chunks.note_use(self.chunk_key(key, chunk), reader, is_done, now);
     }
 
     /// Holds the chunk of an offset for a reader that has not used all records that it has read.
-    pub(crate) fn hold(&self, key: PartitionKey, offset: Offset, reader: &Reader) {
+    pub(crate) fn hold(&self, key: PartitionKey, offset: Offset, reader: &StoreReader) {
         if let Some(loaded) = self.cached(key, offset) {
             self.note_use(key, &loaded.0, reader, false);
         }
@@ -100,7 +100,7 @@ impl<H: Host> Remote<H> {
         max_bytes: usize,
         at_least_one: bool,
         pass: &mut Pass<'_>,
-    ) -> Result<Option<Found>, RemoteError> {
+    ) -> Result<Option<StoreRecords>, RemoteError> {
         let key = partition.key;
         let Some(loaded) = self.cached(key, offsets.start) else {
             return self
@@ -128,7 +128,7 @@ impl<H: Host> Remote<H> {
             self.read_ahead(key, Arc::clone(catalog), chunk.end..offsets.end, pass.reader.clone());
         }
         let overlaps = |aborted: &&Aborted| aborted.marker >= offsets.start && aborted.first_offset < next;
-        Ok(Some(Found {
+        Ok(Some(StoreRecords {
             aborted: chunk.aborted.iter().filter(overlaps).copied().collect(),
             // A response's memory is counted by its length, and a slice keeps the whole chunk.
             bytes: match taken.len() < bytes.len() / 2 {
@@ -141,8 +141,8 @@ impl<H: Host> Remote<H> {
     /// The batches of a chunk, through the cache. `None` if they are no longer wanted before their turn.
     pub(super) async fn load(
         &self,
-        (key, object, chunk): (PartitionKey, &Part, &Chunk),
-        reader: &Reader,
+        (key, object, chunk): (PartitionKey, &TierPart, &Chunk),
+        reader: &StoreReader,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Option<Loaded>, RemoteError> {
         let entry = (self.chunk_key(key, chunk), chunk.bytes);
@@ -164,8 +164,8 @@ impl<H: Host> Remote<H> {
     async fn fill(
         &self,
         room: Reservation<'_, ChunkKey, Loaded>,
-        (key, object, chunk): (PartitionKey, &Part, &Chunk),
-        reader: &Reader,
+        (key, object, chunk): (PartitionKey, &TierPart, &Chunk),
+        reader: &StoreReader,
     ) -> Result<Option<Loaded>, RemoteError> {
         let turn = self.rate_limit.turn().await;
         if reader.has_left() {
@@ -222,7 +222,7 @@ impl<H: Host> Remote<H> {
     /// waits for the offset then asks again.
     async fn download_for(
         &self,
-        reader: &Reader,
+        reader: &StoreReader,
         key: PartitionKey,
         catalog: &Catalog,
         offset: Offset,
@@ -247,7 +247,7 @@ impl<H: Host> Remote<H> {
         key: PartitionKey,
         catalog: Arc<Catalog>,
         mut offsets: Range<Offset>,
-        reader: Reader,
+        reader: StoreReader,
     ) {
         let this = Rc::clone(self);
         self.context.host.spawn(async move {
@@ -272,7 +272,7 @@ impl<H: Host> Remote<H> {
         });
     }
 
-    async fn load_ahead(self: Rc<Self>, key: PartitionKey, object: Part, chunk: Chunk, reader: Reader) {
+    async fn load_ahead(self: Rc<Self>, key: PartitionKey, object: TierPart, chunk: Chunk, reader: StoreReader) {
         let (entry, now) = ((self.chunk_key(key, &chunk), chunk.bytes), self.context.host.uptime());
         if let Some(_slot) = reader.spare_slot()
             && let Some(room) = self.chunks.reserve_ahead(entry, &reader, now)

@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use super::reader::Reader;
+use super::reader::StoreReader;
 
 /// Time for which values and queued downloads wait for a reader that has paused.
 pub(super) const HOLD: Duration = Duration::from_secs(2);
@@ -22,7 +22,7 @@ const GRACE: Duration = Duration::from_millis(250);
 /// One reader holds at most 3/4 of the cache, two readers 3/7 each, and so on.
 const SHARE: u64 = 3;
 
-struct Entry<V> {
+struct CachedValue<V> {
     /// With the time at which its download ended. `None` until then.
     value: Option<(V, Duration)>,
     bytes: u64,
@@ -32,7 +32,7 @@ struct Entry<V> {
 }
 
 struct Holder<K> {
-    reader: Reader,
+    reader: StoreReader,
     keys: BTreeSet<K>,
     bytes: u64,
     until: Duration,
@@ -45,7 +45,7 @@ pub(super) struct Entries<K, V> {
     /// Bytes of all values. A single one may be larger.
     pub(super) capacity: u64,
     pub(super) bytes: u64,
-    by_key: BTreeMap<K, Entry<V>>,
+    by_key: BTreeMap<K, CachedValue<V>>,
     /// Keys by their last use.
     order: BTreeMap<u64, K>,
     uses: u64,
@@ -103,7 +103,7 @@ impl<K: Ord + Copy, V> Entries<K, V> {
     }
 
     /// Ends a reader's holds of downloaded values. Returns whether it had any.
-    pub(super) fn release_all(&mut self, reader: &Reader) -> bool {
+    pub(super) fn release_all(&mut self, reader: &StoreReader) -> bool {
         self.release_where(|holder| holder.reader == *reader)
     }
 
@@ -127,12 +127,12 @@ impl<K: Ord + Copy, V> Entries<K, V> {
         has_released
     }
 
-    fn holder(&mut self, reader: &Reader) -> Option<&mut Holder<K>> {
+    fn holder(&mut self, reader: &StoreReader) -> Option<&mut Holder<K>> {
         self.holders.iter_mut().find(|holder| holder.reader == *reader)
     }
 
     /// Whether a reader may hold `bytes` more, of the room that nobody holds.
-    fn may_hold(&mut self, reader: &Reader, bytes: u64) -> bool {
+    fn may_hold(&mut self, reader: &StoreReader, bytes: u64) -> bool {
         let held: u64 = self.holders.iter().map(|holder| holder.bytes).sum();
         let Some(left) = self.capacity.checked_sub(held + bytes) else {
             return false;
@@ -140,7 +140,7 @@ impl<K: Ord + Copy, V> Entries<K, V> {
         (self.holder(reader)).is_none_or(|holder| holder.bytes + bytes <= SHARE * left)
     }
 
-    fn hold(&mut self, key: K, reader: &Reader, now: Duration) {
+    fn hold(&mut self, key: K, reader: &StoreReader, now: Duration) {
         let entry = self.by_key.get_mut(&key).expect("the entry exists");
         assert!(!std::mem::replace(&mut entry.is_held, true), "an entry has one holder");
         let bytes = entry.bytes;
@@ -160,14 +160,14 @@ impl<K: Ord + Copy, V> Entries<K, V> {
     }
 
     /// Notes that a reader has got something from the cache, so its holds last.
-    pub(super) fn renew(&mut self, reader: &Reader, now: Duration) {
+    pub(super) fn renew(&mut self, reader: &StoreReader, now: Duration) {
         if let Some(holder) = self.holder(reader) {
             holder.until = now + HOLD;
         }
     }
 
     /// Holds an entry that a reader will need, if nobody holds it and the reader's share has room.
-    pub(super) fn keep(&mut self, key: K, reader: &Reader, now: Duration) {
+    pub(super) fn keep(&mut self, key: K, reader: &StoreReader, now: Duration) {
         if let Some(bytes) = self.by_key.get(&key).filter(|e| !e.is_held).map(|entry| entry.bytes) {
             self.expire(now);
             if self.may_hold(reader, bytes) {
@@ -177,13 +177,13 @@ impl<K: Ord + Copy, V> Entries<K, V> {
     }
 
     /// Whether a reader has room for a value that it does not need yet. Those that it needs go first.
-    pub(super) fn may_read_ahead(&mut self, reader: &Reader, bytes: u64, now: Duration) -> bool {
+    pub(super) fn may_read_ahead(&mut self, reader: &StoreReader, bytes: u64, now: Duration) -> bool {
         self.expire(now);
         self.may_hold(reader, bytes) && self.holder(reader).is_none_or(|holder| !holder.is_short)
     }
 
     /// Adds an entry for a download, if there is room. Without a reader it is not held.
-    pub(super) fn reserve(&mut self, (key, bytes): (K, u64), reader: Option<&Reader>, now: Duration) -> bool {
+    pub(super) fn reserve(&mut self, (key, bytes): (K, u64), reader: Option<&StoreReader>, now: Duration) -> bool {
         self.expire(now);
         let may_hold = reader.is_some_and(|reader| self.may_hold(reader, bytes));
         if let Some(holder) = reader.and_then(|reader| self.holder(reader)) {
@@ -198,7 +198,7 @@ impl<K: Ord + Copy, V> Entries<K, V> {
             };
             self.remove(victim);
         }
-        let entry = Entry {
+        let entry = CachedValue {
             value: None,
             bytes,
             used: 0,
@@ -215,7 +215,7 @@ impl<K: Ord + Copy, V> Entries<K, V> {
 
     /// Only a reader without values gets to the held ones: for any other, the values that nobody holds are enough.
     fn victim(&self, now: Duration) -> Option<K> {
-        let oldest = |may_go: &dyn Fn(&Entry<V>, Duration) -> bool| {
+        let oldest = |may_go: &dyn Fn(&CachedValue<V>, Duration) -> bool| {
             self.order.values().copied().find(|key| {
                 let entry = &self.by_key[key];
                 entry.value.as_ref().is_some_and(|(_, since)| may_go(entry, *since))
@@ -239,7 +239,12 @@ mod tests {
     const START: Duration = Duration::ZERO;
 
     /// Downloads values of 10 bytes, and returns for how many there was room.
-    fn download(entries: &mut Entries<u32, ()>, keys: std::ops::Range<u32>, reader: &Reader, now: Duration) -> usize {
+    fn download(
+        entries: &mut Entries<u32, ()>,
+        keys: std::ops::Range<u32>,
+        reader: &StoreReader,
+        now: Duration,
+    ) -> usize {
         let one = |key: &u32| {
             let has_room = entries.reserve((*key, 10), Some(reader), now);
             if has_room {
@@ -253,23 +258,29 @@ mod tests {
     #[test]
     fn each_reader_leaves_room_for_the_next() {
         let mut entries = Entries::new(160);
-        let each =
-            [1_u32, 2, 3].map(|n| download(&mut entries, 100 * n..100 * n + 16, &Reader::Worker(n.into()), START));
+        let each = [1_u32, 2, 3].map(|n| {
+            download(
+                &mut entries,
+                100 * n..100 * n + 16,
+                &StoreReader::Worker(n.into()),
+                START,
+            )
+        });
         assert_eq!((each, entries.bytes), ([12, 3, 1], 160));
     }
 
     #[test]
     fn a_reader_without_values_takes_one_that_has_had_its_time() {
         let mut entries = Entries::new(10);
-        assert_eq!(download(&mut entries, 0..1, &Reader::Worker(1), START), 1);
-        assert_eq!(download(&mut entries, 1..2, &Reader::Worker(2), GRACE / 2), 0);
-        assert_eq!(download(&mut entries, 1..3, &Reader::Worker(2), GRACE), 1);
+        assert_eq!(download(&mut entries, 0..1, &StoreReader::Worker(1), START), 1);
+        assert_eq!(download(&mut entries, 1..2, &StoreReader::Worker(2), GRACE / 2), 0);
+        assert_eq!(download(&mut entries, 1..3, &StoreReader::Worker(2), GRACE), 1);
     }
 
     #[test]
     fn holds_end_when_their_reader_pauses_or_leaves() {
         let (mut entries, presence) = (Entries::new(40), Presence::default());
-        let (client, worker) = (presence.reader(), Reader::Worker(1));
+        let (client, worker) = (presence.reader(), StoreReader::Worker(1));
         assert_eq!(download(&mut entries, 0..4, &worker, START), 3);
         entries.renew(&worker, HOLD / 2);
         assert_eq!(download(&mut entries, 10..14, &client, HOLD), 1);

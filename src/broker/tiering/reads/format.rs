@@ -15,7 +15,7 @@ use bytes::Bytes;
 use millrace_cluster::{
     metadata::{
         record,
-        tier::{ObjectId, Part},
+        tier::{ObjectId, TierPart},
     },
     replica::message::Key,
 };
@@ -102,7 +102,7 @@ struct Index {
 struct Page {
     key: Key,
     id: ObjectId,
-    objects: Vec<Part>,
+    objects: Vec<TierPart>,
 }
 
 pub(crate) fn encode_index(key: PartitionKey, id: ObjectId, chunks: Vec<Chunk>) -> Bytes {
@@ -113,7 +113,7 @@ pub(crate) fn encode_index(key: PartitionKey, id: ObjectId, chunks: Vec<Chunk>) 
 /// The chunks of `object`, which cover its offsets and its bytes.
 pub(crate) fn decode_index(
     key: PartitionKey,
-    object: &Part,
+    object: &TierPart,
     name: &str,
     sealed: &Bytes,
 ) -> Result<Vec<Chunk>, RemoteError> {
@@ -128,13 +128,18 @@ pub(crate) fn decode_index(
 
 /// The object `id` and its chunks, from its last bytes, which begin at `position`. `None` unless they hold a sound
 /// index. The object's position and its time of upload are not in the index.
-pub(crate) fn find_index(key: PartitionKey, id: ObjectId, position: u64, tail: &Bytes) -> Option<(Part, Vec<Chunk>)> {
+pub(crate) fn find_index(
+    key: PartitionKey,
+    id: ObjectId,
+    position: u64,
+    tail: &Bytes,
+) -> Option<(TierPart, Vec<Chunk>)> {
     let head = [INDEX, VERSION.to_le_bytes()].concat();
     let starts = (0..tail.len()).rev().filter(|at| tail[*at..].starts_with(&head));
     starts.take(HEADS_MAX).find_map(|at| {
         let sealed = tail.slice(at..);
         let chunks = record::decode::<Index>(&unseal(INDEX, "", &sealed).ok()?).ok()?.chunks;
-        let mut object = Part::default();
+        let mut object = TierPart::default();
         (object.id, object.base, object.end) = (id, chunks.first()?.base, chunks.last()?.end);
         (object.bytes, object.index_bytes) = (position + at as u64, sealed.len().try_into().ok()?);
         object.max_timestamp = chunks.iter().map(|chunk| chunk.max_timestamp).fold(-1, i64::max);
@@ -142,7 +147,7 @@ pub(crate) fn find_index(key: PartitionKey, id: ObjectId, position: u64, tail: &
     })
 }
 
-pub(crate) fn encode_page(key: PartitionKey, id: ObjectId, objects: Vec<Part>) -> Bytes {
+pub(crate) fn encode_page(key: PartitionKey, id: ObjectId, objects: Vec<TierPart>) -> Bytes {
     let key = key.into();
     seal(PAGE, &record::encode(&Page { key, id, objects }))
 }
@@ -150,10 +155,10 @@ pub(crate) fn encode_page(key: PartitionKey, id: ObjectId, objects: Vec<Part>) -
 /// All objects that `page` lists, also those that the catalog has dropped since.
 pub(crate) fn decode_page(
     key: PartitionKey,
-    page: &Part,
+    page: &TierPart,
     name: &str,
     sealed: &Bytes,
-) -> Result<Vec<Part>, RemoteError> {
+) -> Result<Vec<TierPart>, RemoteError> {
     let found: Page = record::decode(&unseal(PAGE, name, sealed)?).map_err(|e| RemoteError::damaged(name, e))?;
     let end = found.objects.last().map(|last| last.end);
     let is_its = (found.key, found.id, end) == (key.into(), page.id, Some(page.end));
@@ -209,7 +214,7 @@ mod tests {
         partition: 1,
     };
 
-    fn sample() -> (Part, Vec<Chunk>) {
+    fn sample() -> (TierPart, Vec<Chunk>) {
         let chunk = |base, position| Chunk {
             base: Offset(base),
             end: Offset(base + 5),
@@ -219,7 +224,7 @@ mod tests {
             max_timestamp: -1,
             aborted: Vec::new(),
         };
-        let mut object = Part::default();
+        let mut object = TierPart::default();
         (object.base, object.end, object.bytes) = (Offset(10), Offset(20), 140);
         (object, vec![chunk(10, 0), chunk(15, 70)])
     }

@@ -26,7 +26,7 @@ use std::{
 use bytes::Bytes;
 use millrace_cluster::metadata::{
     Image,
-    tier::{Catalog, ObjectId, Part},
+    tier::{Catalog, ObjectId, TierPart},
 };
 use millrace_engine::{Offset, PartitionKey, ReadError, StorageError, host::Host, sync::Usage};
 use thiserror::Error;
@@ -127,9 +127,9 @@ type Loaded = Rc<(Chunk, Bytes)>;
 pub(crate) struct Remote<H: Host> {
     context: Rc<Context<H>>,
     store: OnceCell<Rc<dyn ObjectStore>>,
-    pages: Cache<(PartitionKey, ObjectId), Rc<[Part]>>,
+    pages: Cache<(PartitionKey, ObjectId), Rc<[TierPart]>>,
     /// The last page of each partition that was found missing or altered.
-    damaged_pages: RefCell<BTreeMap<PartitionKey, Part>>,
+    damaged_pages: RefCell<BTreeMap<PartitionKey, TierPart>>,
     indexes: Cache<(PartitionKey, ObjectId), Rc<[Chunk]>>,
     /// By partition, the number of calls of [`forget`](Self::forget), and last offset.
     chunks: Cache<(PartitionKey, u64, Offset), Loaded>,
@@ -248,7 +248,7 @@ impl<H: Host> Remote<H> {
     }
 
     /// The objects that a part stands for, in order.
-    pub(crate) async fn objects_of(&self, key: PartitionKey, part: &Part) -> Result<Vec<Part>, RemoteError> {
+    pub(crate) async fn objects_of(&self, key: PartitionKey, part: &TierPart) -> Result<Vec<TierPart>, RemoteError> {
         self.objects_in(&self.context.view().image, key, part).await
     }
 
@@ -257,8 +257,8 @@ impl<H: Host> Remote<H> {
         &self,
         image: &Image,
         key: PartitionKey,
-        part: &Part,
-    ) -> Result<Vec<Part>, RemoteError> {
+        part: &TierPart,
+    ) -> Result<Vec<TierPart>, RemoteError> {
         if !part.is_page() {
             return Ok(vec![*part]);
         }
@@ -266,7 +266,7 @@ impl<H: Host> Remote<H> {
         Ok(page.iter().filter(|object| object.end > part.base).copied().collect())
     }
 
-    async fn page(&self, image: &Image, key: PartitionKey, page: &Part) -> Result<Rc<[Part]>, RemoteError> {
+    async fn page(&self, image: &Image, key: PartitionKey, page: &TierPart) -> Result<Rc<[TierPart]>, RemoteError> {
         let (entry, download) = (
             ((key, page.id), page.index_bytes.into()),
             self.download_page(image, key, page),
@@ -278,7 +278,12 @@ impl<H: Host> Remote<H> {
         result
     }
 
-    async fn download_page(&self, image: &Image, key: PartitionKey, page: &Part) -> Result<Rc<[Part]>, RemoteError> {
+    async fn download_page(
+        &self,
+        image: &Image,
+        key: PartitionKey,
+        page: &TierPart,
+    ) -> Result<Rc<[TierPart]>, RemoteError> {
         let (bytes, holder) = (u64::from(page.index_bytes), names::holder(image, &key, page.id));
         let decode = |name: &str, sealed| Ok(format::decode_page(holder, page, name, &sealed)?.into());
         self.download(names::object(image, &key, page.id), 0..bytes, decode)
@@ -286,12 +291,12 @@ impl<H: Host> Remote<H> {
     }
 
     /// Reads a page from the store, past the cache, and checks it.
-    pub(crate) async fn verify_page(&self, key: PartitionKey, page: &Part) -> Result<(), RemoteError> {
+    pub(crate) async fn verify_page(&self, key: PartitionKey, page: &TierPart) -> Result<(), RemoteError> {
         (self.download_page(&self.context.view().image, key, page).await).map(drop)
     }
 
     /// The pages that readers have found damaged since the last call, for their partitions' leaders.
-    pub(crate) fn take_damaged_pages(&self) -> BTreeMap<PartitionKey, Part> {
+    pub(crate) fn take_damaged_pages(&self) -> BTreeMap<PartitionKey, TierPart> {
         self.damaged_pages.take()
     }
 
@@ -301,7 +306,7 @@ impl<H: Host> Remote<H> {
         key: PartitionKey,
         id: ObjectId,
         tail: Range<u64>,
-    ) -> Result<Option<(Part, Vec<Chunk>)>, RemoteError> {
+    ) -> Result<Option<(TierPart, Vec<Chunk>)>, RemoteError> {
         // Stores refuse an empty range.
         if tail.is_empty() {
             return Ok(None);
@@ -318,8 +323,8 @@ impl<H: Host> Remote<H> {
         key: PartitionKey,
         catalog: &Catalog,
         offset: Offset,
-    ) -> Result<Option<Part>, RemoteError> {
-        let first = |parts: &[Part]| parts.get(parts.partition_point(|part| part.end <= offset)).copied();
+    ) -> Result<Option<TierPart>, RemoteError> {
+        let first = |parts: &[TierPart]| parts.get(parts.partition_point(|part| part.end <= offset)).copied();
         match first(&catalog.parts) {
             Some(page) if page.is_page() => Ok(first(&self.page(&self.context.view().image, key, &page).await?)),
             object => Ok(object),
@@ -327,7 +332,7 @@ impl<H: Host> Remote<H> {
     }
 
     /// The chunks of an object.
-    pub(crate) async fn index(&self, key: PartitionKey, object: &Part) -> Result<Rc<[Chunk]>, RemoteError> {
+    pub(crate) async fn index(&self, key: PartitionKey, object: &TierPart) -> Result<Rc<[Chunk]>, RemoteError> {
         let (bytes, view) = (u64::from(object.index_bytes), self.context.view());
         let holder = names::holder(&view.image, &key, object.id);
         let decode = |name: &str, sealed| Ok(format::decode_index(holder, object, name, &sealed)?.into());
@@ -345,7 +350,7 @@ impl<H: Host> Remote<H> {
         key: PartitionKey,
         catalog: &Catalog,
         offset: Offset,
-    ) -> Result<Option<(Part, Chunk)>, RemoteError> {
+    ) -> Result<Option<(TierPart, Chunk)>, RemoteError> {
         let Some(object) = self.object_at(key, catalog, offset).await? else {
             return Ok(None);
         };
@@ -354,7 +359,12 @@ impl<H: Host> Remote<H> {
     }
 
     /// Downloads the batches of a chunk, past the cache.
-    pub(crate) async fn batches(&self, key: PartitionKey, object: &Part, chunk: &Chunk) -> Result<Bytes, RemoteError> {
+    pub(crate) async fn batches(
+        &self,
+        key: PartitionKey,
+        object: &TierPart,
+        chunk: &Chunk,
+    ) -> Result<Bytes, RemoteError> {
         self.batches_in_turn(self.rate_limit.turn().await, key, object, chunk)
             .await
     }
@@ -363,7 +373,7 @@ impl<H: Host> Remote<H> {
         &self,
         turn: Turn<'_>,
         key: PartitionKey,
-        object: &Part,
+        object: &TierPart,
         chunk: &Chunk,
     ) -> Result<Bytes, RemoteError> {
         let (host, rate) = (&self.context.host, || self.context.settings().download_rate);
@@ -386,12 +396,17 @@ impl<H: Host> Remote<H> {
     }
 
     /// Reads a whole object from the store, and checks it.
-    pub(crate) async fn verify(&self, key: PartitionKey, object: &Part) -> Result<(), RemoteError> {
+    pub(crate) async fn verify(&self, key: PartitionKey, object: &TierPart) -> Result<(), RemoteError> {
         self.verify_in(&self.context.view().image, key, object).await
     }
 
     /// As [`verify`](Self::verify), for a partition of `image`, which may be another cluster's.
-    pub(crate) async fn verify_in(&self, image: &Image, key: PartitionKey, object: &Part) -> Result<(), RemoteError> {
+    pub(crate) async fn verify_in(
+        &self,
+        image: &Image,
+        key: PartitionKey,
+        object: &TierPart,
+    ) -> Result<(), RemoteError> {
         let (name, holder) = (
             names::object(image, &key, object.id),
             names::holder(image, &key, object.id),

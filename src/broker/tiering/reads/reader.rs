@@ -14,9 +14,9 @@ const SLOTS: usize = 16;
 
 /// Whom a read is for. Clones are the same reader, also on other shards.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Reader {
+pub(crate) enum StoreReader {
     /// The fetches of a connection, or a subscription.
-    Client(Arc<Client>),
+    Client(Arc<ReadingClient>),
     /// A share session, by its number.
     Worker(u64),
     /// The console, searches by time and other reads that do not go on where they have stopped.
@@ -24,12 +24,12 @@ pub(crate) enum Reader {
 }
 
 #[derive(Debug)]
-pub(crate) struct Client {
+pub(crate) struct ReadingClient {
     has_left: AtomicBool,
     slots: Semaphore,
 }
 
-impl PartialEq for Client {
+impl PartialEq for ReadingClient {
     fn eq(&self, other: &Self) -> bool {
         std::ptr::eq(self, other)
     }
@@ -40,7 +40,7 @@ pub(super) struct Slot<'a> {
     _permit: Option<SemaphorePermit<'a>>,
 }
 
-impl Reader {
+impl StoreReader {
     pub(super) fn has_left(&self) -> bool {
         matches!(self, Self::Client(client) if client.has_left.load(Ordering::Relaxed))
     }
@@ -65,11 +65,11 @@ impl Reader {
 }
 
 /// A new client, which has left when this is dropped.
-pub(crate) struct Presence(Arc<Client>);
+pub(crate) struct Presence(Arc<ReadingClient>);
 
 impl Default for Presence {
     fn default() -> Self {
-        Self(Arc::new(Client {
+        Self(Arc::new(ReadingClient {
             has_left: AtomicBool::new(false),
             slots: Semaphore::new(SLOTS),
         }))
@@ -77,8 +77,8 @@ impl Default for Presence {
 }
 
 impl Presence {
-    pub(crate) fn reader(&self) -> Reader {
-        Reader::Client(Arc::clone(&self.0))
+    pub(crate) fn reader(&self) -> StoreReader {
+        StoreReader::Client(Arc::clone(&self.0))
     }
 }
 
@@ -90,14 +90,14 @@ impl Drop for Presence {
 
 /// A reader's pass over some partitions of a shard.
 pub(crate) struct Pass<'a> {
-    pub(super) reader: &'a Reader,
+    pub(super) reader: &'a StoreReader,
     /// Further partitions that may start a download, or wait for one.
     pub(super) downloads: usize,
 }
 
 impl<'a> Pass<'a> {
     /// A pass that downloads as many chunks as fill `room` bytes of a response, and at least one.
-    pub(crate) fn new(reader: &'a Reader, room: usize) -> Self {
+    pub(crate) fn new(reader: &'a StoreReader, room: usize) -> Self {
         let downloads = room.div_ceil(CHUNK_BYTES).max(1);
         Self { reader, downloads }
     }

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use millrace_cluster::metadata::tier::{Catalog, Part};
+use millrace_cluster::metadata::tier::{Catalog, TierPart};
 use millrace_engine::{
     Offset, PartitionKey,
     host::Host,
@@ -13,7 +13,7 @@ use millrace_engine::{
 use super::{
     Remote,
     format::{self, Chunk},
-    reader::Reader,
+    reader::StoreReader,
 };
 use crate::error::BrokerError;
 
@@ -48,7 +48,7 @@ impl<H: Host, T: RecordTimes> Search<'_, H, T> {
     /// The first record whose timestamp is at least `time`.
     pub(crate) async fn first_at(&self, time: i64) -> Result<Option<FoundTime>, BrokerError> {
         let is_candidate = |base, end, newest| newest >= time && end > self.offsets.start && base < self.offsets.end;
-        let may_have = |part: &&Part| is_candidate(part.base, part.end, part.max_timestamp);
+        let may_have = |part: &&TierPart| is_candidate(part.base, part.end, part.max_timestamp);
         for part in self.catalog.parts.iter().filter(may_have) {
             for object in self.remote.objects_of(self.key, part).await?.iter().filter(may_have) {
                 let chunks = self.remote.index(self.key, object).await?;
@@ -78,7 +78,7 @@ impl<H: Host, T: RecordTimes> Search<'_, H, T> {
             }
             base < start && end > start
         };
-        let mut cut_part = |parts: &[Part]| {
+        let mut cut_part = |parts: &[TierPart]| {
             (parts.iter().filter(|p| is_cut(p.base, p.end, p.max_timestamp))).fold(None, |_, p| Some(*p))
         };
         let Some(part) = cut_part(&self.catalog.parts) else {
@@ -107,15 +107,17 @@ impl<H: Host, T: RecordTimes> Search<'_, H, T> {
     /// older records than `time` are skipped.
     async fn each_record(
         &self,
-        object: &Part,
+        object: &TierPart,
         chunk: &Chunk,
         time: i64,
         mut visit: impl FnMut(FoundTime) -> bool,
     ) -> Result<(), BrokerError> {
         let (remote, mut goes_on) = (self.remote, true);
-        let loaded = remote.load((self.key, object, chunk), &Reader::Broker, || true).await?;
+        let loaded = remote
+            .load((self.key, object, chunk), &StoreReader::Broker, || true)
+            .await?;
         let loaded = loaded.expect("the broker neither leaves nor pauses");
-        remote.note_use(self.key, chunk, &Reader::Broker, true);
+        remote.note_use(self.key, chunk, &StoreReader::Broker, true);
         for batch in format::batches(&loaded.1) {
             let batch = batch?;
             if batch.end <= self.offsets.start || batch.info.max_timestamp < time {

@@ -3,7 +3,7 @@
 
 use std::ops::Not;
 
-pub use millrace_cluster::metadata::restore::{Origin, Partition, Topic};
+pub use millrace_cluster::metadata::restore::{Origin, RestoredPartition, RestoredTopic};
 use serde::{Deserialize, Serialize};
 
 use crate::commands::Arguments;
@@ -77,7 +77,7 @@ pub struct Coordinated {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum State {
+pub enum RestoreState {
     /// A dry run.
     Planned,
     Restoring,
@@ -87,8 +87,8 @@ pub enum State {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
-    pub state: State,
+    pub state: RestoreState,
     #[serde(flatten)]
     pub origin: Origin,
-    pub topics: Vec<Topic>,
+    pub topics: Vec<RestoredTopic>,
 }

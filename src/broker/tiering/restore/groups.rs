@@ -16,7 +16,7 @@ use super::{
     api::Coordinated,
     error::{RestoreError, abridged},
     progress,
-    sources::{self, Source},
+    sources::{self, RestoreSource},
 };
 use crate::{
     coordinator::groups::{NO_USER, RequestedOffset, partition_of},
@@ -24,7 +24,7 @@ use crate::{
     shard::topics::OFFSETS_TOPIC,
     tiering::{
         Tiering, backup,
-        offsets::{self, Groups, Kind, Offsets, Position},
+        offsets::{self, CoordinatorKind, Groups, Offsets, Position},
         points::select,
     },
 };
@@ -38,9 +38,9 @@ const COMMITTED_AT_ONCE: usize = 200;
 pub(super) async fn folders<P: NodePlatform>(
     tiering: &Tiering<P>,
     cluster: &str,
-) -> Result<Vec<(Kind, String)>, RestoreError> {
+) -> Result<Vec<(CoordinatorKind, String)>, RestoreError> {
     let mut all = Vec::new();
-    for kind in Kind::ALL {
+    for kind in CoordinatorKind::ALL {
         let parent = kind.folder(cluster);
         let folders = tiering.remote.list(parent.clone()).await?.folders;
         all.extend(folders.iter().map(|partition| (kind, format!("{parent}/{partition}"))));
@@ -54,7 +54,7 @@ async fn read_backups<P: NodePlatform>(
     tiering: &Tiering<P>,
     cluster: &str,
 ) -> Result<([Groups; 2], Vec<String>), RestoreError> {
-    let read = async |(kind, folder): (Kind, String)| {
+    let read = async |(kind, folder): (CoordinatorKind, String)| {
         let (found, damage) = backup::read_newest(tiering, &folder, Offsets::decode).await?;
         Ok::<_, RestoreError>((kind, found, damage))
     };
@@ -73,7 +73,7 @@ async fn read_backups<P: NodePlatform>(
 /// Completes the offsets of a source, and returns the number of groups that have some in its topics.
 pub(super) async fn complete<P: NodePlatform>(
     tiering: &Tiering<P>,
-    source: &mut Source,
+    source: &mut RestoreSource,
 ) -> Result<usize, RestoreError> {
     let (chosen, extent) = (&mut source.chosen, source.point.map(|point| point.extent));
     if extent != Some(Extent::Point) {
@@ -115,7 +115,7 @@ pub(super) async fn restore<P: NodePlatform>(tiering: &Tiering<P>) -> Result<Coo
         None => read_backups(tiering, &origin.cluster_id).await?.0,
     };
     let mut kept = Vec::new();
-    for (kind, found) in Kind::ALL.into_iter().zip(all) {
+    for (kind, found) in CoordinatorKind::ALL.into_iter().zip(all) {
         // The state of a share group comes from many coordinators, and takes one change at a time.
         let mut groups = BTreeMap::<String, Vec<Position>>::new();
         for (id, mut positions) in found
@@ -145,7 +145,11 @@ fn ends(image: &Image) -> BTreeMap<PartitionKey, i64> {
 }
 
 /// Runs on the first shard. Returns the groups that keep other offsets.
-async fn commit_all<P: NodePlatform>(node: &Node<P>, kind: Kind, groups: Groups) -> Result<Vec<String>, RestoreError> {
+async fn commit_all<P: NodePlatform>(
+    node: &Node<P>,
+    kind: CoordinatorKind,
+    groups: Groups,
+) -> Result<Vec<String>, RestoreError> {
     let one = async |(id, positions): (String, Vec<Position>)| {
         let mut keeps_other = false;
         for some in positions.chunks(COMMITTED_AT_ONCE) {
@@ -178,12 +182,12 @@ fn refusal(group: &str, error: GroupError) -> RestoreError {
 /// The offsets that a group has here in the partitions of these positions.
 async fn current<P: NodePlatform>(
     node: &Node<P>,
-    kind: Kind,
+    kind: CoordinatorKind,
     group: &str,
     positions: &[Position],
 ) -> Result<Vec<Option<i64>>, RestoreError> {
     let (keys, view): (Vec<_>, _) = (positions.iter().map(Position::key).collect(), node.context.view());
-    if kind == Kind::Shares {
+    if kind == CoordinatorKind::Shares {
         let summaries = node.share_store.summaries(group, &keys).await.into_iter();
         let starts = summaries.map(|summary| summary.map(|summary| summary?.start_offset));
         return starts.collect::<Result<_, _>>().map_err(RestoreError::not_yet);
@@ -200,13 +204,13 @@ async fn current<P: NodePlatform>(
 /// The coordinator refuses this for a group with members.
 async fn commit<P: NodePlatform>(
     node: &Node<P>,
-    kind: Kind,
+    kind: CoordinatorKind,
     group: &str,
     positions: &[&Position],
 ) -> Result<(), RestoreError> {
     let (coordinator, replication, view) = (node.coordinator(), &node.replication, node.context.view());
     let groups = &coordinator.groups;
-    if kind == Kind::Shares {
+    if kind == CoordinatorKind::Shares {
         let starts = positions.iter().map(|at| (at.key(), Offset(at.offset))).collect();
         let altered = groups.alter_share_offsets(replication, &"".into(), group, starts).await;
         let mut each = altered.map_err(|error| refusal(group, error))?.into_iter();

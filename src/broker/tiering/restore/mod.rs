@@ -34,8 +34,8 @@ use serde_json::Value;
 
 pub(crate) use self::error::RestoreError;
 use self::{
-    api::{Action, Choice, Command, Origin, Report, State, Waiting},
-    plan::{Chosen, Step},
+    api::{Action, Choice, Command, Origin, Report, RestoreState, Waiting},
+    plan::{Chosen, RestoreStep},
 };
 use super::{
     Tiering,
@@ -167,7 +167,7 @@ async fn metadata<P: NodePlatform>(
     tiering.context.host.spawn_blocking(rehearsal).await?;
     if is_dry_run {
         let topics = plan::topics(&old.image).map(|topic| plan::outcome(&old, topic, brokers));
-        let (state, topics) = (State::Planned, topics.collect());
+        let (state, topics) = (RestoreState::Planned, topics.collect());
         return Ok(Report { state, origin, topics });
     }
     if let (None, Some(point)) = (begun, origin.point) {
@@ -182,15 +182,16 @@ async fn metadata<P: NodePlatform>(
     }
     let (newest, skips_damage) = (old.newest.clone(), choice.skips_damage || origin.skips_damage);
     controller::propose(node, false, move |_, image| plan::begin(image, &newest, &origin)).await?;
-    let stages: [fn(&Chosen) -> Vec<Step>; 2] = [
-        |old| Step::before_topics(&old.newest),
-        |old| Step::of_topics(&old.image),
+    let stages: [fn(&Chosen) -> Vec<RestoreStep>; 2] = [
+        |old| RestoreStep::before_topics(&old.newest),
+        |old| RestoreStep::of_topics(&old.image),
     ];
     for stage in stages {
         let source = old.clone();
         let steps = tiering.context.host.spawn_blocking(move || stage(&source)).await;
         let source = old.clone();
-        let decide = move |defaults: &_, image: &Image, step: &Step| Ok((step.records(defaults, image, &source)?, ()));
+        let decide =
+            move |defaults: &_, image: &Image, step: &RestoreStep| Ok((step.records(defaults, image, &source)?, ()));
         let outcomes: Vec<Result<(), RestoreError>> = controller::propose_each(node, steps, false, decide).await;
         outcomes.into_iter().collect::<Result<(), _>>()?;
     }

@@ -16,7 +16,7 @@ use super::{
     error::abridged,
     plan::{Chosen, has_user, is_throttle, outcome, replication_factor, topics, users},
     progress,
-    sources::Source,
+    sources::RestoreSource,
 };
 
 /// What a backup has, and what is to be said about its restore beside these `notes`.
@@ -36,7 +36,7 @@ pub(super) fn origin(
     let named = |is_meant: &dyn Fn(&TopicImage) -> bool| {
         abridged(topics(old).filter(|topic| is_meant(topic)).map(|topic| &topic.name))
     };
-    let any_partition = |topic: &TopicImage, is_meant: fn(&api::Partition) -> bool| {
+    let any_partition = |topic: &TopicImage, is_meant: fn(&api::RestoredPartition) -> bool| {
         outcome(chosen, topic, brokers).partitions.iter().any(is_meant)
     };
     let has_records = |topic: &TopicImage| any_partition(topic, |p| p.whole_until_ms.is_some());
@@ -98,7 +98,7 @@ pub(super) fn origin(
 }
 
 /// A note on what may not agree after the restore.
-pub(super) fn inconsistency(source: &Source) -> Option<String> {
+pub(super) fn inconsistency(source: &RestoreSource) -> Option<String> {
     const IN_PART: &str =
         "Each partition ends at its own time, so a transaction over several may be there only in part";
     let image = &source.chosen.image;

@@ -115,12 +115,12 @@ pub(in crate::tiering) fn catalog(old: &Catalog, tail: Option<&Tail>) -> Catalog
 }
 
 /// A topic as it is restored on this number of brokers.
-pub(in crate::tiering) fn outcome(old: &Chosen, topic: &TopicImage, brokers: usize) -> api::Topic {
+pub(in crate::tiering) fn outcome(old: &Chosen, topic: &TopicImage, brokers: usize) -> api::RestoredTopic {
     outcome_of(old, topic, brokers, 0..topic.partitions.len())
 }
 
 /// As [`outcome`], with only those partitions of a range that exist.
-fn outcome_of(old: &Chosen, topic: &TopicImage, brokers: usize, range: Range<usize>) -> api::Topic {
+fn outcome_of(old: &Chosen, topic: &TopicImage, brokers: usize, range: Range<usize>) -> api::RestoredTopic {
     let partition = |(_, index, _)| {
         let key = topic.key(index);
         let (catalog, tail) = (old.image.catalogs().get(&key), old.image.row(&rows::TAIL.of(key)));
@@ -134,13 +134,13 @@ fn outcome_of(old: &Chosen, topic: &TopicImage, brokers: usize, range: Range<usi
         });
         let cut_ms = old.point_ms.filter(|_| tail.is_some()).unwrap_or(i64::MAX);
         let uploaded = old.newest.catalogs().get(&key).filter(|now| now.has_records());
-        api::Partition {
+        api::RestoredPartition {
             end_offset: end.0,
             whole_until_ms: (newest_ms.max().filter(|_| catalog.start < end)).map(|ms| ms.min(cut_ms)),
             uploaded_end_offset: uploaded.map(|now| now.end.0).filter(|uploaded| *uploaded > end.0),
         }
     };
-    api::Topic {
+    api::RestoredTopic {
         name: topic.name.clone(),
         id: topic.id.to_string(),
         replication_factor: replication_factor(topic).min(brokers),
@@ -223,7 +223,7 @@ pub(super) fn begin(here: &Image, old: &Image, origin: &Origin) -> Result<Vec<Me
 /// before its first change.
 pub(super) fn rehearse(defaults: &Defaults, here: &Image, old: &Chosen, origin: &Origin) -> Result<(), RestoreError> {
     let mut image = here.apply(&begin(here, &old.newest, origin)?);
-    for step in Step::before_topics(&old.newest) {
+    for step in RestoreStep::before_topics(&old.newest) {
         let records = step.records(defaults, &image, old)?;
         size::check(&records)?;
         image.extend(&records);
@@ -240,7 +240,7 @@ fn further_rows(topic: &TopicImage) -> impl Iterator<Item = usize> {
 }
 
 /// A part of the backup that is committed as a whole, unless this cluster has it.
-pub(super) enum Step {
+pub(super) enum RestoreStep {
     Acl(Acl),
     /// The records of all its quotas.
     Quotas(QuotaEntity, Vec<MetadataRecord>),
@@ -255,7 +255,7 @@ pub(super) enum Step {
     Partitions(Arc<TopicImage>, Range<usize>),
 }
 
-impl Step {
+impl RestoreStep {
     /// Users come after the ACLs and quotas that limit them.
     pub(super) fn before_topics(old: &Image) -> Vec<Self> {
         let mut steps: Vec<_> = old.acls().iter().cloned().map(Self::Acl).collect();
@@ -500,7 +500,7 @@ pub(super) mod tests {
         rehearse(&one_broker(), here, &old, &origin((&old, 0), (here, 1), 0, Vec::new()))
     }
 
-    fn take(here: &Image, old: &Image, steps: &[Step]) -> Result<Image, RestoreError> {
+    fn take(here: &Image, old: &Image, steps: &[RestoreStep]) -> Result<Image, RestoreError> {
         let defaults = one_broker();
         (steps.iter()).try_fold(here.clone(), |here, step| {
             let records = step.records(&defaults, &here, &Chosen::all_of(old))?;
@@ -528,7 +528,7 @@ pub(super) mod tests {
     #[test]
     fn a_restore_that_stops_after_any_step_is_safe_and_can_be_repeated() {
         let old = old();
-        let (here, steps) = (begun(&old), Step::of_topics(&old));
+        let (here, steps) = (begun(&old), RestoreStep::of_topics(&old));
         let whole = take(&here, &old, &steps).expect("nothing is in the way");
         for stop in 0..=steps.len() {
             let part = take(&here, &old, &steps[..stop]).expect("nothing is in the way");
@@ -571,8 +571,8 @@ pub(super) mod tests {
     #[test]
     fn a_restore_that_began_with_one_row_for_each_outcome_ends_with_one() {
         let old = wide(PARTITIONS_PER_ROW as u32 + 1);
-        let mut steps = Step::of_topics(&old);
-        steps.retain(|step| !matches!(step, Step::Outcome(..)));
+        let mut steps = RestoreStep::of_topics(&old);
+        steps.retain(|step| !matches!(step, RestoreStep::Outcome(..)));
         let whole = take(&begun(&old), &old, &steps).expect("each step fits a change");
         assert_eq!(whole.row_keys(&rows::RESTORED), ["orders"]);
         assert_eq!(progress::topics(&whole)[0].partitions.len(), PARTITIONS_PER_ROW + 1);
@@ -583,7 +583,7 @@ pub(super) mod tests {
         const WIDE: u32 = 110_000;
         let old = wide(WIDE);
         assert_eq!(rehearse_on(&cluster("new"), &old), Ok(()));
-        let steps = Step::of_topics(&old);
+        let steps = RestoreStep::of_topics(&old);
         let (last, others) = steps.split_last().expect("there are steps");
         let here = begun(&cluster("old"));
         let part = take(&here, &old, others).expect("each step fits a change");
@@ -620,7 +620,7 @@ pub(super) mod tests {
         ];
         let old = old();
         let rehearsed = rehearse_on(&cluster("new").apply(&deletion), &old);
-        let taken = take(&begun(&old).apply(&deletion), &old, &Step::of_topics(&old));
+        let taken = take(&begun(&old).apply(&deletion), &old, &RestoreStep::of_topics(&old));
         for refusal in [rehearsed.err(), taken.err()] {
             assert!(refusal.is_some_and(|error| error.to_string().contains("'orders' has just been deleted")));
         }
@@ -629,7 +629,7 @@ pub(super) mod tests {
     #[test]
     fn a_topic_that_was_deleted_or_created_meanwhile_is_left_alone() {
         let old = old();
-        let (here, steps) = (begun(&old), Step::of_topics(&old));
+        let (here, steps) = (begun(&old), RestoreStep::of_topics(&old));
         let deleted = take(&here, &old, &steps)
             .expect("nothing is in the way")
             .apply(&[MetadataRecord::RemoveTopic { id: ID }]);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use millrace_cluster::metadata::{Image, MetadataRecord, rows};
 
 use super::{
-    api::{Origin, Report, State, Topic},
+    api::{Origin, Report, RestoreState, RestoredTopic},
     error::RestoreError,
 };
 
@@ -43,16 +43,16 @@ pub(super) fn has_further_row(image: &Image, name: &str, first: usize) -> bool {
 }
 
 /// The record of such a row, from feature level 20 on. It counts once the topic has the row of its own name.
-pub(super) fn further_row(part: &Topic, first: usize) -> MetadataRecord {
+pub(super) fn further_row(part: &RestoredTopic, first: usize) -> MetadataRecord {
     rows::RESTORED.at(further_key(&part.name, first)).set(part)
 }
 
 /// The topics as they were restored, by name.
-pub(super) fn topics(image: &Image) -> Vec<Topic> {
+pub(super) fn topics(image: &Image) -> Vec<RestoredTopic> {
     let (own, further): (Vec<_>, _) =
         (image.rows(&rows::RESTORED).into_iter()).partition(|(key, _)| !key.contains('/'));
     let mut further = BTreeMap::from_iter(further);
-    let whole = |(name, mut topic): (String, Topic)| {
+    let whole = |(name, mut topic): (String, RestoredTopic)| {
         while let Some(part) = further.remove(&further_key(&name, topic.partitions.len())) {
             topic.partitions.extend(part.partitions);
         }
@@ -63,9 +63,9 @@ pub(super) fn topics(image: &Image) -> Vec<Topic> {
 
 pub(super) fn report(image: &Image) -> Result<Report, RestoreError> {
     let state = match image.has_row(&rows::OWNS_ANCESTORS) {
-        _ if is_running(image) => State::Restoring,
-        true => State::TakenOver,
-        false => State::Restored,
+        _ if is_running(image) => RestoreState::Restoring,
+        true => RestoreState::TakenOver,
+        false => RestoreState::Restored,
     };
     let (origin, topics) = (origin(image).ok_or(RestoreError::Incomplete)?, topics(image));
     Ok(Report { state, origin, topics })
@@ -111,7 +111,7 @@ mod tests {
     fn the_entries_of_level_12_are_read() {
         let records = records(GOLDEN);
         let report = report(&Image::default().apply(&records)).expect("a restore has begun");
-        assert_eq!(report.state, State::Restoring);
+        assert_eq!(report.state, RestoreState::Restoring);
         assert_eq!(
             [
                 rows::ORIGIN.set(&report.origin),

@@ -98,7 +98,7 @@ pub(in crate::tiering) async fn read<P: NodePlatform>(
 }
 
 /// What a restore takes.
-pub(in crate::tiering) struct Source {
+pub(in crate::tiering) struct RestoreSource {
     pub newest: Backup,
     /// `None` if the backup has no restore point. The offsets of groups are then in their own backups.
     pub point: Option<ChosenPoint>,
@@ -113,7 +113,7 @@ pub(super) async fn select<P: NodePlatform>(
     tiering: &Tiering<P>,
     cluster: &str,
     choice: &Choice,
-) -> Result<Source, RestoreError> {
+) -> Result<RestoreSource, RestoreError> {
     let (newest, mut notes) = read(tiering, cluster).await?;
     let (all, mut damage) = (expiry::points(&newest.image), Vec::new());
     let extent = match choice.at_ms {
@@ -131,7 +131,7 @@ pub(super) async fn select<P: NodePlatform>(
                 );
                 let (image, point_of) = (newest.image.clone(), Some(ChosenPoint { id, extent }));
                 let select = move || select::select(&image, point, stored.is_kept(), extent);
-                return Ok(Source {
+                return Ok(RestoreSource {
                     newest,
                     point: point_of,
                     chosen: tiering.context.host.spawn_blocking(select).await,
@@ -165,7 +165,7 @@ pub(super) async fn select<P: NodePlatform>(
         (None, _, Some(damage)) if !choice.skips_damage => return Err(RestoreError::PointsDamaged { damage }),
         (None, _, damage) => notes.extend(damage.map(|damage| format!("No restore point is used, because {damage}."))),
     }
-    Ok(Source {
+    Ok(RestoreSource {
         chosen: Point::of(newest.image.clone()),
         newest,
         point: None,
@@ -200,13 +200,16 @@ pub(super) async fn read_plan<P: NodePlatform>(
 }
 
 /// What a restore that has begun goes on with. Its source may still run, so the backup may be a newer one.
-pub(super) async fn resume<P: NodePlatform>(tiering: &Tiering<P>, origin: &Origin) -> Result<Source, RestoreError> {
+pub(super) async fn resume<P: NodePlatform>(
+    tiering: &Tiering<P>,
+    origin: &Origin,
+) -> Result<RestoreSource, RestoreError> {
     let (newest, notes) = read(tiering, &origin.cluster_id).await?;
     let chosen = match origin.point {
         Some(point) => read_plan(tiering, point).await?,
         None => Point::of(newest.image.clone()),
     };
-    Ok(Source {
+    Ok(RestoreSource {
         newest,
         point: origin.point,
         chosen,
@@ -219,7 +222,7 @@ pub(in crate::tiering) async fn planned<P: NodePlatform>(
     tiering: &Tiering<P>,
     cluster: &str,
     choice: &Choice,
-) -> Result<Source, RestoreError> {
+) -> Result<RestoreSource, RestoreError> {
     let here = tiering.context.view().image.clone();
     match progress::origin(&here).filter(|origin| origin.cluster_id == cluster && progress::is_running(&here)) {
         Some(origin) => resume(tiering, &origin).await,

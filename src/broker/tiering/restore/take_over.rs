@@ -15,7 +15,7 @@ use crate::{
     tiering::{
         Tiering,
         backup::{self, Backup},
-        offsets::{Kind, Offsets},
+        offsets::{CoordinatorKind, Offsets},
         points::{expiry, format},
         reads::names,
     },
@@ -113,7 +113,7 @@ async fn has_own_backups<P: NodePlatform>(tiering: &Tiering<P>, here: &Image) ->
     if !is_restored(&format::read(tiering, &here.cluster_id, id, stored.bytes).await?.image) {
         return Ok(false);
     }
-    for kind in Kind::ALL {
+    for kind in CoordinatorKind::ALL {
         for index in 0..here.topic(kind.topic()).map_or(0, |topic| topic.partitions.len()) {
             let folder = format!("{}/{index}", kind.folder(&here.cluster_id));
             let (newest, _) = backup::read_newest(tiering, &folder, Offsets::decode).await?;

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::{
     Listing, PAGE_OBJECTS, StoreError,
     clients::Clients,
-    failure::{self, Failure, Left},
+    failure::{self, Left, StoreFailure},
     page_after,
 };
 use crate::config::object_store::{Bucket, Cloud};
@@ -54,12 +54,12 @@ impl BucketStore {
         Ok(())
     }
 
-    async fn try_out(&self, clients: &Clients) -> Result<(), Failure> {
+    async fn try_out(&self, clients: &Clients) -> Result<(), StoreFailure> {
         let prefix = folder_prefix(&self.path("")?);
         let listed = clients.others.list_paginated(prefix.as_deref(), first_name());
         match timeout(TRIAL_MAX, listed).await {
             Ok(listed) => listed.map(drop).map_err(|e| self.explain(&e)),
-            Err(_) => Err(Failure::Passing("it has not responded in time".into())),
+            Err(_) => Err(StoreFailure::Passing("it has not responded in time".into())),
         }
     }
 
@@ -67,17 +67,17 @@ impl BucketStore {
         Arc::clone(&self.clients.lock().expect("a panic ends the process"))
     }
 
-    fn path(&self, name: &str) -> Result<Path, Failure> {
+    fn path(&self, name: &str) -> Result<Path, StoreFailure> {
         // A `/` at either end is dropped.
         let path = Path::parse([&self.bucket.prefix, name].join("/"));
-        path.map_err(|_| Failure::Lasting("no object can have this name".into()))
+        path.map_err(|_| StoreFailure::Lasting("no object can have this name".into()))
     }
 
-    fn explain(&self, error: &object_store::Error) -> Failure {
+    fn explain(&self, error: &object_store::Error) -> StoreFailure {
         failure::explain(&self.bucket, error)
     }
 
-    pub(super) async fn put(&self, name: &str, content: &[Bytes]) -> Result<(), Failure> {
+    pub(super) async fn put(&self, name: &str, content: &[Bytes]) -> Result<(), StoreFailure> {
         let (clients, path) = (self.clients(), self.path(name)?);
         let payload: PutPayload = content.iter().filter(|piece| !piece.is_empty()).cloned().collect();
         let summed = clients.summed_uploads.as_ref();
@@ -110,7 +110,7 @@ impl BucketStore {
         })
     }
 
-    pub(super) async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, Failure> {
+    pub(super) async fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreFailure> {
         // HTTP has no empty range.
         if range.is_empty() {
             return Ok(Bytes::new());
@@ -120,11 +120,11 @@ impl BucketStore {
         let found = clients.others.get_opts(&path, options).await;
         let may_be_missing = self.bucket.cloud == Cloud::S3 && found.as_ref().is_err_and(failure::may_hide_missing);
         if may_be_missing && self.is_unlisted(&path).await {
-            return Err(Failure::Missing);
+            return Err(StoreFailure::Missing);
         }
         let found = found.map_err(|e| failure::of_object(&e).unwrap_or_else(|| self.explain(&e)))?;
         if found.range != range {
-            return Err(Failure::Short);
+            return Err(StoreFailure::Short);
         }
         let length = (range.end - range.start) as usize;
         let (mut bytes, mut pieces) = (Vec::with_capacity(length), found.into_stream());
@@ -135,24 +135,24 @@ impl BucketStore {
         }
         match bytes.len() == length {
             true => Ok(bytes.into()),
-            false => Err(Failure::Passing(
+            false => Err(StoreFailure::Passing(
                 "the response has another length than it states: check the store".into(),
             )),
         }
     }
 
-    pub(super) async fn list(&self, folder: &str) -> Result<Listing, Failure> {
+    pub(super) async fn list(&self, folder: &str) -> Result<Listing, StoreFailure> {
         self.list_pages(folder, "", usize::MAX).await
     }
 
-    pub(super) async fn list_after(&self, folder: &str, after: &str) -> Result<Vec<(String, u64)>, Failure> {
+    pub(super) async fn list_after(&self, folder: &str, after: &str) -> Result<Vec<(String, u64)>, StoreFailure> {
         let listing = self.list_pages(folder, after, PAGE_OBJECTS).await?;
         Ok(page_after(listing.objects, after))
     }
 
     /// Requests pages until it has `enough` objects whose names sort after `after`. A server may send a short or
     /// empty page before the last one.
-    async fn list_pages(&self, folder: &str, after: &str, enough: usize) -> Result<Listing, Failure> {
+    async fn list_pages(&self, folder: &str, after: &str, enough: usize) -> Result<Listing, StoreFailure> {
         let (clients, path) = (self.clients(), self.path(folder)?);
         let prefix = folder_prefix(&path);
         let mut options = PaginatedListOptions {
@@ -178,7 +178,7 @@ impl BucketStore {
                 return Ok(listing);
             }
             if token == options.page_token {
-                return Err(Failure::Lasting(
+                return Err(StoreFailure::Lasting(
                     "it repeats a page of the listing: check the store".into(),
                 ));
             }

@@ -28,17 +28,17 @@ const CONNECT_MAX: Duration = Duration::from_secs(3);
 /// Longest wait for the next bytes of a response.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-pub(super) trait Client: ObjectStore + PaginatedListStore {}
+pub(super) trait StoreClient: ObjectStore + PaginatedListStore {}
 
-impl<C: ObjectStore + PaginatedListStore> Client for C {}
+impl<C: ObjectStore + PaginatedListStore> StoreClient for C {}
 
 /// The clients for one content of the key file.
 pub(super) struct Clients {
     /// It has no [`SILENCE_MAX`], which would include the time to send an object.
-    pub(super) uploads: Box<dyn Client>,
+    pub(super) uploads: Box<dyn StoreClient>,
     /// The same with a checksum of each object. Only S3 has it.
-    pub(super) summed_uploads: Option<Box<dyn Client>>,
-    pub(super) others: Box<dyn Client>,
+    pub(super) summed_uploads: Option<Box<dyn StoreClient>>,
+    pub(super) others: Box<dyn StoreClient>,
 }
 
 pub(super) fn unusable_keys(bucket: &Bucket, reason: impl ToString) -> ConfigError {
@@ -66,7 +66,7 @@ fn client(
     (keys, role): (Option<&Keys>, Option<&Role>),
     options: ClientOptions,
     checksum: Option<Checksum>,
-) -> Result<Box<dyn Client>, ConfigError> {
+) -> Result<Box<dyn StoreClient>, ConfigError> {
     let endpoint = bucket.endpoint.as_deref();
     let is_plain = endpoint.is_some_and(|url| url.to_ascii_lowercase().starts_with("http://"));
     let options = (options.with_connect_timeout(CONNECT_MAX))

@@ -19,7 +19,7 @@ const WHOLE_REQUEST: &str = "non-2xx status code: ";
 
 /// A [`StoreError`] without the request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Failure {
+pub(super) enum StoreFailure {
     Missing,
     Short,
     /// The same request may succeed in a moment.
@@ -27,7 +27,7 @@ pub(super) enum Failure {
     Lasting(String),
 }
 
-impl Failure {
+impl StoreFailure {
     pub(super) fn of_request(self, operation: &'static str, name: String) -> StoreError {
         match self {
             Self::Missing => StoreError::Missing { name },
@@ -46,11 +46,11 @@ impl Failure {
 pub(super) struct Left {
     pub(super) names: Vec<String>,
     /// Why the first of them is left.
-    pub(super) failure: Option<Failure>,
+    pub(super) failure: Option<StoreFailure>,
 }
 
 impl Left {
-    pub(super) fn add(&mut self, names: &[String], failure: impl FnOnce() -> Failure) {
+    pub(super) fn add(&mut self, names: &[String], failure: impl FnOnce() -> StoreFailure) {
         self.names.extend_from_slice(names);
         self.failure.get_or_insert_with(failure);
     }
@@ -145,12 +145,12 @@ pub(super) fn first_cause(error: &object_store::Error) -> String {
 }
 
 /// Whether an error says that an object is not there or too short, while its bucket is there.
-pub(super) fn of_object(error: &object_store::Error) -> Option<Failure> {
+pub(super) fn of_object(error: &object_store::Error) -> Option<StoreFailure> {
     let response = Response::of(error)?;
     match (response.status, response.code.as_str()) {
         // A proxy or another program at the endpoint has no such code.
-        (200 | 404, "NoSuchKey" | "BlobNotFound") => Some(Failure::Missing),
-        (416, _) => Some(Failure::Short),
+        (200 | 404, "NoSuchKey" | "BlobNotFound") => Some(StoreFailure::Missing),
+        (416, _) => Some(StoreFailure::Short),
         _ => None,
     }
 }
@@ -159,7 +159,8 @@ pub(super) fn of_object(error: &object_store::Error) -> Option<Failure> {
 pub(super) fn is_gone(error: &object_store::Error) -> bool {
     // The parts of a batch response have only a status.
     let is_part = || !error.to_string().contains(WHOLE_REQUEST);
-    of_object(error) == Some(Failure::Missing) || matches!(error, object_store::Error::NotFound { .. }) && is_part()
+    of_object(error) == Some(StoreFailure::Missing)
+        || matches!(error, object_store::Error::NotFound { .. }) && is_part()
 }
 
 /// Whether S3 may have refused an upload because a bucket with Object Lock requires a checksum.
@@ -173,7 +174,7 @@ pub(super) fn may_hide_missing(error: &object_store::Error) -> bool {
 }
 
 /// Names the cause of an error, and the next step.
-pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
+pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> StoreFailure {
     let server = bucket.endpoint.as_deref().unwrap_or("the cloud's server");
     let peer = match bucket.credentials {
         Credentials::File(_) => server.to_owned(),
@@ -184,17 +185,17 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
         let cause = first_cause(error);
         let transport = causes(error).find_map(|error| error.downcast_ref::<HttpError>());
         return match transport.map(HttpError::kind) {
-            Some(HttpErrorKind::Connect) => Failure::Passing(format!(
+            Some(HttpErrorKind::Connect) => StoreFailure::Passing(format!(
                 "cannot connect to {peer} ({cause}): check {ENDPOINT} and the network"
             )),
             Some(HttpErrorKind::Decode) => {
-                Failure::Passing(format!("unexpected response from {peer} ({cause}): check the store"))
+                StoreFailure::Passing(format!("unexpected response from {peer} ({cause}): check the store"))
             }
-            Some(_) => Failure::Passing(format!(
+            Some(_) => StoreFailure::Passing(format!(
                 "no response from {peer} ({cause}): check the store and the network"
             )),
             // Such as a redirect to another region.
-            None => Failure::Lasting(format!(
+            None => StoreFailure::Lasting(format!(
                 "unexpected response from {peer} ({cause}): check {ENDPOINT} and {REGION}"
             )),
         };
@@ -210,7 +211,7 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
         said = format!("{said}: {message}");
     }
     let mentions = |words: &[&str]| words.iter().any(|word| said.to_ascii_lowercase().contains(word));
-    Failure::Lasting(match (status, code.as_str()) {
+    StoreFailure::Lasting(match (status, code.as_str()) {
         (408 | 429 | 500 | 502..=504, _)
         | (
             _,
@@ -221,7 +222,7 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
             | "ThrottlingException"
             | "KMS.ThrottlingException",
         ) => {
-            return Failure::Passing(format!("{peer} is overloaded or failing ({said}): check the store"));
+            return StoreFailure::Passing(format!("{peer} is overloaded or failing ({said}): check the store"));
         }
         (_, "InvalidObjectState" | "BlobArchived") => {
             format!("the object is archived ({said}): restore it, and remove the rule that archives objects")
@@ -276,8 +277,8 @@ pub(super) fn explain(bucket: &Bucket, error: &object_store::Error) -> Failure {
     })
 }
 
-fn retained(said: &str) -> Failure {
-    Failure::Lasting(format!(
+fn retained(said: &str) -> StoreFailure {
+    StoreFailure::Lasting(format!(
         "the store retains the object ({said}): wait for the end of its retention, or release its hold"
     ))
 }

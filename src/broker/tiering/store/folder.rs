@@ -22,7 +22,7 @@ use bytes::Bytes;
 
 use super::{
     Listing, PAGE_OBJECTS,
-    failure::{Failure, Left},
+    failure::{Left, StoreFailure},
 };
 
 /// Prefix of the files that are being written. All are in the root, where one listing finds them.
@@ -49,13 +49,13 @@ impl Folder {
     }
 
     /// Fails if the root is gone. Objects would otherwise go to the disk below a lost mount.
-    fn check_root(&self) -> Result<(), Failure> {
+    fn check_root(&self) -> Result<(), StoreFailure> {
         let root = self.root.display();
         let own = match fs::metadata(&self.root) {
             Ok(own) if own.is_dir() => own,
-            Ok(_) => return Err(Failure::Lasting(format!("{root} is not a folder"))),
+            Ok(_) => return Err(StoreFailure::Lasting(format!("{root} is not a folder"))),
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                return Err(Failure::Lasting(format!(
+                return Err(StoreFailure::Lasting(format!(
                     "the folder {root} does not exist: create or mount it"
                 )));
             }
@@ -63,19 +63,21 @@ impl Folder {
         };
         let is_mount = fs::metadata(self.root.join("..")).map_err(|e| self.failure(&e))?.dev() != own.dev();
         match self.was_mount.fetch_or(is_mount, Ordering::Relaxed) && !is_mount {
-            true => Err(Failure::Lasting(format!("{root} is no longer mounted: mount it again"))),
+            true => Err(StoreFailure::Lasting(format!(
+                "{root} is no longer mounted: mount it again"
+            ))),
             false => Ok(()),
         }
     }
 
-    fn failure(&self, error: &io::Error) -> Failure {
+    fn failure(&self, error: &io::Error) -> StoreFailure {
         let advice = match error.kind() {
             ErrorKind::PermissionDenied => ": let the broker's user read and write there",
             ErrorKind::ReadOnlyFilesystem => ": mount it for writing, and under systemd add it to ReadWritePaths=",
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => ": make room there",
             _ => "",
         };
-        Failure::Lasting(format!("{error}, in {}{advice}", self.root.display()))
+        StoreFailure::Lasting(format!("{error}, in {}{advice}", self.root.display()))
     }
 
     /// The folders between the root and an object, innermost first.
@@ -87,7 +89,7 @@ impl Folder {
         paths.into_iter()
     }
 
-    pub(super) fn put(&self, name: &str, content: &[Bytes]) -> Result<(), Failure> {
+    pub(super) fn put(&self, name: &str, content: &[Bytes]) -> Result<(), StoreFailure> {
         self.check_root()?;
         self.remove_abandoned();
         let temporary = self.root.join(format!("{TEMPORARY}{:032x}", fastrand::u128(..)));
@@ -137,7 +139,7 @@ impl Folder {
         }
     }
 
-    pub(super) fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, Failure> {
+    pub(super) fn get(&self, name: &str, range: Range<u64>) -> Result<Bytes, StoreFailure> {
         let read = || {
             let file = File::open(self.root.join(name))?;
             if file.metadata()?.len() < range.end {
@@ -149,14 +151,14 @@ impl Folder {
         read().or_else(|error: io::Error| {
             self.check_root()?;
             Err(match error.kind() {
-                ErrorKind::NotFound => Failure::Missing,
-                ErrorKind::UnexpectedEof => Failure::Short,
+                ErrorKind::NotFound => StoreFailure::Missing,
+                ErrorKind::UnexpectedEof => StoreFailure::Short,
                 _ => self.failure(&error),
             })
         })
     }
 
-    pub(super) fn list(&self, folder: &str) -> Result<Listing, Failure> {
+    pub(super) fn list(&self, folder: &str) -> Result<Listing, StoreFailure> {
         let mut listing = Listing::default();
         self.visit(folder, |name, path| {
             fs::metadata(path).map(|found| match found.is_dir() {
@@ -168,7 +170,7 @@ impl Folder {
     }
 
     /// A file system has its entries in no order, so each page reads all names.
-    pub(super) fn list_after(&self, folder: &str, after: &str) -> Result<Vec<(String, u64)>, Failure> {
+    pub(super) fn list_after(&self, folder: &str, after: &str) -> Result<Vec<(String, u64)>, StoreFailure> {
         let mut page = BTreeMap::<String, u64>::new();
         self.visit(folder, |name, path| {
             let is_beyond = page.len() == PAGE_OBJECTS && page.last_key_value().is_some_and(|(last, _)| name > *last);
@@ -187,7 +189,7 @@ impl Folder {
     }
 
     /// Calls `each` with the name and path of a folder's entries, which may be deleted meanwhile.
-    fn visit(&self, folder: &str, mut each: impl FnMut(String, PathBuf) -> io::Result<()>) -> Result<(), Failure> {
+    fn visit(&self, folder: &str, mut each: impl FnMut(String, PathBuf) -> io::Result<()>) -> Result<(), StoreFailure> {
         let mut read = || {
             for entry in fs::read_dir(self.root.join(folder))? {
                 let entry = entry?;
@@ -207,7 +209,7 @@ impl Folder {
     }
 
     /// Not durable: an object that is back after a crash is deleted again, as any that nothing names.
-    pub(super) fn delete(&self, names: &[String]) -> Result<Left, Failure> {
+    pub(super) fn delete(&self, names: &[String]) -> Result<Left, StoreFailure> {
         self.check_root()?;
         let mut left = Left::default();
         for name in names {
@@ -251,8 +253,8 @@ mod tests {
         folder.put("c/t/one", &["abc".into(), "def".into()]).expect("written");
         folder.put("c/two", &[]).expect("written");
         assert_eq!(folder.get("c/t/one", 2..5), Ok("cde".into()));
-        assert_eq!(folder.get("c/t/one", 2..u64::MAX), Err(Failure::Short));
-        assert_eq!(folder.get("c/t/other", 0..1), Err(Failure::Missing));
+        assert_eq!(folder.get("c/t/one", 2..u64::MAX), Err(StoreFailure::Short));
+        assert_eq!(folder.get("c/t/other", 0..1), Err(StoreFailure::Missing));
         let listing = folder.list("c").expect("listed");
         assert_eq!(
             (listing.folders, listing.objects),
@@ -296,7 +298,7 @@ mod tests {
                 folder.delete(&["c/one".into()]).map(drop),
                 folder.list_after("c", "").map(drop),
             ] {
-                let is_named = matches!(&result, Err(Failure::Lasting(reason)) if reason.contains(expected));
+                let is_named = matches!(&result, Err(StoreFailure::Lasting(reason)) if reason.contains(expected));
                 assert!(is_named, "{result:?}");
             }
         }

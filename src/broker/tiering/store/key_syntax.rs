@@ -3,7 +3,7 @@
 use regex_lite::Regex;
 
 /// A name with its value. Text of another form has no name.
-pub(super) struct Entry {
+pub(super) struct KeyField {
     /// In lower case, and without separators.
     pub(super) name: String,
     /// `None` if its quotes or the cells of its row do not match.
@@ -11,7 +11,7 @@ pub(super) struct Entry {
     pub(super) line: usize,
 }
 
-impl Entry {
+impl KeyField {
     fn new(name: &str, value: Option<&str>, line: usize) -> Self {
         let value = value.map(|value| value.trim().to_owned());
         let name = plain(name);
@@ -23,7 +23,7 @@ impl Entry {
 #[derive(Default)]
 pub(super) struct Section {
     pub(super) profile: Option<String>,
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<KeyField>,
 }
 
 fn plain(name: &str) -> String {
@@ -79,7 +79,7 @@ pub(super) fn sections(text: &str, is_secret: impl Fn(&str) -> bool) -> Result<V
 }
 
 /// The members of all objects. Unlike a JSON parser, it keeps their lines, and both members of one name.
-fn of_json(text: &str) -> Result<Vec<Entry>, usize> {
+fn of_json(text: &str) -> Result<Vec<KeyField>, usize> {
     let string = r#""(?:[^"\\]|\\.)*""#;
     let member = Regex::new(&format!(r#"({string})(?:\s*:\s*({string}|[\w.+-]+))?"#)).expect("a valid pattern");
     let lines = text.lines().map(|line| if is_comment(line) { "" } else { line });
@@ -105,13 +105,13 @@ fn of_json(text: &str) -> Result<Vec<Entry>, usize> {
         } else {
             &found[1]
         };
-        entries.push(Entry::new(name, value.as_deref(), line));
+        entries.push(KeyField::new(name, value.as_deref(), line));
     }
     Ok(entries)
 }
 
 /// A line of `NAME=VALUE` or `NAME: VALUE`. A shell's line may have several.
-fn assignments(text: &str, line: usize) -> Vec<Entry> {
+fn assignments(text: &str, line: usize) -> Vec<KeyField> {
     let (mut entries, mut rest, mut is_shell) = (Vec::new(), text.trim(), false);
     while has_content(rest) && !rest.starts_with('#') {
         for command in ["export ", "$env:", "set "] {
@@ -124,11 +124,11 @@ fn assignments(text: &str, line: usize) -> Vec<Entry> {
             }
         }
         let Some((name, after)) = rest.split_once(['=', ':']) else {
-            entries.push(Entry::new("", Some(rest), line));
+            entries.push(KeyField::new("", Some(rest), line));
             break;
         };
         let split = split_value(name, after.trim_start(), is_shell);
-        entries.push(Entry::new(name, split.map(|(value, _)| value), line));
+        entries.push(KeyField::new(name, split.map(|(value, _)| value), line));
         rest = split.map_or("", |(_, tail)| tail.trim_start());
         if rest.starts_with(';') && !is_shell {
             break;
@@ -175,17 +175,17 @@ impl Table {
         })
     }
 
-    fn row(&self, text: &str, line: usize) -> Vec<Entry> {
+    fn row(&self, text: &str, line: usize) -> Vec<KeyField> {
         let cells = cells(text, self.delimiter).unwrap_or_default();
         if cells.iter().skip(1).all(|cell| cell.trim().is_empty()) && !cells.is_empty() {
-            return vec![Entry::new("", Some(text), line)];
+            return vec![KeyField::new("", Some(text), line)];
         }
         // With another number of cells, the keys may be in other columns.
         let fits = (cells.get(self.columns.len()..)).is_some_and(|more| more.iter().all(|c| c.trim().is_empty()));
         let value = |index: usize| fits.then(|| cells[index].as_str());
         let columns = self.columns.iter().enumerate();
         columns
-            .map(|(index, name)| Entry::new(name, value(index), line))
+            .map(|(index, name)| KeyField::new(name, value(index), line))
             .collect()
     }
 }
@@ -207,7 +207,7 @@ fn cells(text: &str, delimiter: char) -> Option<Vec<String>> {
 }
 
 /// The parts of Azure's connection string. They may be on lines of their own.
-pub(super) fn connection_string(text: &str) -> Vec<Entry> {
+pub(super) fn connection_string(text: &str) -> Vec<KeyField> {
     // A shell's command, and the variable or JSON member that holds the string.
     let lead = r#"(?i)^\s*(export |set |\$env:)?([^=;]*connection_?string"?\s*[=:])?"#;
     let lead = Regex::new(lead).expect("a valid pattern");
@@ -217,7 +217,7 @@ pub(super) fn connection_string(text: &str) -> Vec<Entry> {
         for part in text.split(';').filter(|part| has_content(part)) {
             let (name, value) = part.split_once('=').unwrap_or(("", part));
             let value = value.trim_start().trim_start_matches(['"', '\'']);
-            entries.push(Entry::new(name, value.split(['"', '\'']).next(), line));
+            entries.push(KeyField::new(name, value.split(['"', '\'']).next(), line));
         }
     }
     entries

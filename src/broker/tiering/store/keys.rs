@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thiserror::Error;
 
-use super::key_syntax::{self, Entry, Section};
+use super::key_syntax::{self, KeyField, Section};
 use crate::config::object_store::{ACCOUNT, Bucket, Cloud, ENDPOINT, REGION, WORKLOAD};
 
 const ID: &str = "aws_access_key_id";
@@ -150,13 +150,13 @@ fn meaning(name: &str) -> Meaning {
     }
 }
 
-fn is_key(entry: &Entry) -> bool {
+fn is_key(entry: &KeyField) -> bool {
     matches!(meaning(&entry.name), Meaning::Key(_))
 }
 
 /// The name of the profile that counts: the default one, or else the only one with a source of keys.
 fn chosen_profile(sections: &[Section]) -> Result<&str, KeyError> {
-    let is_source = |entry: &Entry| is_key(entry) || meaning(&entry.name) == Meaning::Indirect;
+    let is_source = |entry: &KeyField| is_key(entry) || meaning(&entry.name) == Meaning::Indirect;
     let sources = sections.iter().filter(|section| section.entries.iter().any(is_source));
     let mut sources = BTreeSet::from_iter(sources.map(|section| section.profile.as_deref().unwrap_or(DEFAULT_PROFILE)));
     let has_default = (sections.iter()).any(|section| section.profile.as_deref() == Some(DEFAULT_PROFILE));
@@ -223,7 +223,7 @@ fn of_azure(bucket: &Bucket, text: &str, rest: &mut Rest) -> Result<Keys, KeyErr
     let host = |suffix: &str| format!("{}.blob.{suffix}", bucket.account.to_ascii_lowercase());
     let (entries, mut keys) = (key_syntax::connection_string(text), None);
     let has_endpoint = entries.iter().any(|entry| entry.name == "blobendpoint");
-    for Entry { name, value, line } in entries {
+    for KeyField { name, value, line } in entries {
         let Some(value) = value.filter(|value| !value.is_empty()) else {
             continue;
         };

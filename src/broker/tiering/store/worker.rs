@@ -23,7 +23,7 @@ use tokio::{
 use super::{
     Listing, ObjectStore, PAGE_OBJECTS, StoreError,
     bucket::BucketStore,
-    failure::{Failure, Left},
+    failure::{Left, StoreFailure},
     folder::Folder,
     key_file,
 };
@@ -149,15 +149,15 @@ impl Store {
 
     /// Runs a request on the thread, for at most `limit` after its turn in `lane` has come. Dropping the result
     /// cancels the request.
-    fn run<T, F, R>(&self, lane: &Arc<Semaphore>, limit: Duration, request: R) -> BoxedLocal<Result<T, Failure>>
+    fn run<T, F, R>(&self, lane: &Arc<Semaphore>, limit: Duration, request: R) -> BoxedLocal<Result<T, StoreFailure>>
     where
         T: Send + 'static,
-        F: Future<Output = Result<T, Failure>> + Send,
+        F: Future<Output = Result<T, StoreFailure>> + Send,
         R: FnOnce(Backend, OwnedSemaphorePermit) -> F + Send + 'static,
     {
         let (worker, lane) = (Arc::clone(&self.0), Arc::clone(lane));
         let late = |what: &str, time: Duration| {
-            Failure::Lasting(format!(
+            StoreFailure::Lasting(format!(
                 "{what} within {} s: check the store and the network",
                 time.as_secs()
             ))
@@ -211,11 +211,11 @@ async fn blocking<T: Send + 'static>(turn: OwnedSemaphorePermit, call: impl FnOn
 }
 
 /// All requests are idempotent.
-async fn retrying<T, F: Future<Output = Result<T, Failure>>>(attempt: impl Fn() -> F) -> Result<T, Failure> {
+async fn retrying<T, F: Future<Output = Result<T, StoreFailure>>>(attempt: impl Fn() -> F) -> Result<T, StoreFailure> {
     let (start, mut pauses) = (Instant::now(), BACKOFF.into_iter());
     loop {
         let pause = match (attempt().await, pauses.next()) {
-            (Err(Failure::Passing(_)), Some(pause)) if start.elapsed() < RETRY_WITHIN => pause,
+            (Err(StoreFailure::Passing(_)), Some(pause)) if start.elapsed() < RETRY_WITHIN => pause,
             (result, _) => return result,
         };
         // So that the requests that failed together do not come back together.
@@ -243,9 +243,9 @@ fn transfer_limit(bytes: u64) -> Duration {
 }
 
 /// Names come from metadata and backups. None may lead out of the store, or be that of a temporary file.
-fn check_name(name: &str) -> Result<(), Failure> {
+fn check_name(name: &str) -> Result<(), StoreFailure> {
     match name.split('/').any(|part| part.is_empty() || part.starts_with('.')) {
-        true => Err(Failure::Lasting("no object can have this name".into())),
+        true => Err(StoreFailure::Lasting("no object can have this name".into())),
         false => Ok(()),
     }
 }
@@ -258,7 +258,7 @@ fn shown_folder(name: &str) -> String {
 fn about<T: 'static>(
     operation: &'static str,
     name: String,
-    request: BoxedLocal<Result<T, Failure>>,
+    request: BoxedLocal<Result<T, StoreFailure>>,
 ) -> BoxedLocal<Result<T, StoreError>> {
     Box::pin(async move {
         let result = async { check_name(&name).map(|()| request)?.await }.await;

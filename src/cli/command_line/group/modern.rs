@@ -17,7 +17,7 @@ use millrace_net::kafka::{
     },
 };
 
-use super::{Assigned, ByPartition, Described, Member, Position, assign, committed_positions, partitions};
+use super::{Assigned, ByPartition, Described, Position, ShownMember, assign, committed_positions, partitions};
 
 pub(super) const CONSUMER: &str = "consumer";
 pub(super) const SHARE: &str = "share";
@@ -56,9 +56,9 @@ macro_rules! described {
                 assign(&mut assigned, &member.member_id, &topic.topic_name, &topic.partitions);
             }
         }
-        let members = $found.members.iter().map(|m| Member {
+        let members = $found.members.iter().map(|m| ShownMember {
             epoch: Some(m.member_epoch),
-            ..Member::new(&m.member_id, &m.client_id, &m.client_host)
+            ..ShownMember::new(&m.member_id, &m.client_id, &m.client_host)
         });
         Described {
             group: $found.group_id.to_string(),

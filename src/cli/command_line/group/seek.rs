@@ -44,13 +44,13 @@ pub(super) struct Sought {
     dry_run: bool,
     /// The group did not exist.
     is_new: bool,
-    partitions: Vec<Partition>,
+    partitions: Vec<SoughtPartition>,
     #[serde(skip)]
     shows_topics: bool,
 }
 
 #[derive(Serialize)]
-struct Partition {
+struct SoughtPartition {
     topic: String,
     partition: i32,
     offset: i64,
@@ -87,13 +87,13 @@ impl Sought {
 }
 
 /// A group that exists.
-struct Found {
+struct ExistingGroup {
     is_shared: bool,
     has_members: bool,
     positions: ByPartition<Position>,
 }
 
-fn find(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Found>, ClientError> {
+fn find(cluster: &mut Cluster, group: &ByteString) -> Result<Option<ExistingGroup>, ClientError> {
     let (is_shared, members) = if let Some(classic) = describe_classic(cluster, group)? {
         (false, classic.members.len())
     } else if let Some(consumers) = modern::find_consumers(cluster, group)? {
@@ -109,7 +109,7 @@ fn find(cluster: &mut Cluster, group: &ByteString) -> Result<Option<Found>, Clie
         true => modern::start_positions(cluster, group)?,
         false => committed_positions(cluster, group)?,
     };
-    Ok(Some(Found {
+    Ok(Some(ExistingGroup {
         is_shared,
         has_members: members > 0,
         positions,
@@ -171,7 +171,7 @@ pub(super) fn seek(
     let mut partitions = Vec::new();
     for (topic, offsets) in &offsets {
         let old = found.as_ref().and_then(|found| found.positions.get(topic));
-        partitions.extend(offsets.iter().map(|(partition, offset)| Partition {
+        partitions.extend(offsets.iter().map(|(partition, offset)| SoughtPartition {
             topic: topic.to_string(),
             partition: *partition,
             offset: *offset,

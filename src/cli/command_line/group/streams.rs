@@ -11,7 +11,7 @@ use millrace_net::kafka::messages::{
 };
 use serde::Serialize;
 
-use super::{Assigned, Described, Member, assign, committed_positions, modern::ask, partitions};
+use super::{Assigned, Described, ShownMember, assign, committed_positions, modern::ask, partitions};
 use crate::output::table;
 
 const STREAMS: &str = "streams";
@@ -67,9 +67,9 @@ pub(super) fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Opti
         subtopologies: subtopologies.map(subtopology).collect(),
         tasks: tasks(&found.members),
     };
-    let members = found.members.iter().map(|m| Member {
+    let members = found.members.iter().map(|m| ShownMember {
         epoch: Some(m.member_epoch),
-        ..Member::new(&m.member_id, &m.client_id, &m.client_host)
+        ..ShownMember::new(&m.member_id, &m.client_id, &m.client_host)
     });
     let positions = committed_positions(cluster, group)?;
     let assigned = application.assigned(cluster)?;

@@ -17,7 +17,7 @@ use crate::command_line::brokers::ask_each;
 
 pub(super) const TOOL: Tool = Tool {
     name: "kafka-broker-api-versions",
-    command: Options::command,
+    command: ApiVersionsTool::command,
     unsupported: &[],
     usage_code: 1,
     run,
@@ -36,13 +36,13 @@ const OTHER_APIS: [(i16, &str); 7] = [
 
 /// Shows the versions of the APIs that each broker serves.
 #[derive(Parser)]
-struct Options {
+struct ApiVersionsTool {
     #[command(flatten)]
     server: Server,
 }
 
 fn run(matches: &ArgMatches) -> Result<String, ClientError> {
-    let options: Options = flags::options(matches);
+    let options: ApiVersionsTool = flags::options(matches);
     let mut cluster = options.server.client()?.connect(Duration::ZERO)?;
     let brokers = cluster.metadata(Some(&[]))?.brokers;
     let answers = ask_each(&cluster, |_, connection| versions(connection));

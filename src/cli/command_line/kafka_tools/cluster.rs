@@ -7,7 +7,7 @@ use millrace_client::requests::{ClientError, terminal::escaped};
 use millrace_net::kafka::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 use super::{
-    connect::{CHECK_WAIT, Client, IN_ERRORS},
+    connect::{CHECK_WAIT, IN_ERRORS, ToolClient},
     flags,
     tool::Tool,
 };
@@ -27,11 +27,11 @@ pub(super) const TOOL: Tool = Tool {
 #[derive(Parser)]
 enum ClusterTool {
     /// Prints the id of the cluster.
-    ClusterId(Connection),
+    ClusterId(BootstrapOptions),
     /// Lists the brokers with their addresses.
     ListEndpoints {
         #[command(flatten)]
-        connection: Connection,
+        connection: BootstrapOptions,
         /// Also list the brokers that are down.
         #[arg(long)]
         include_fenced_brokers: bool,
@@ -39,7 +39,7 @@ enum ClusterTool {
 }
 
 #[derive(clap::Args)]
-struct Connection {
+struct BootstrapOptions {
     /// Brokers of the cluster, separated by commas.
     #[arg(long, short, alias = IN_ERRORS, value_name = "HOST:PORT")]
     bootstrap_server: String,
@@ -48,9 +48,9 @@ struct Connection {
     command_config: Option<PathBuf>,
 }
 
-impl Connection {
+impl BootstrapOptions {
     fn describe(&self, include_fenced_brokers: bool) -> Result<DescribeClusterResponse, ClientError> {
-        let client = Client::new(&self.bootstrap_server, self.command_config.as_deref(), &[])?;
+        let client = ToolClient::new(&self.bootstrap_server, self.command_config.as_deref(), &[])?;
         let request = DescribeClusterRequest {
             include_fenced_brokers,
             ..Default::default()

@@ -22,7 +22,7 @@ use super::{
 
 pub(super) const TOOL: Tool = Tool {
     name: "kafka-configs",
-    command: Options::command,
+    command: ConfigsTool::command,
     unsupported: &[
         ("--broker-logger", SET_LEVEL),
         ("--client-metrics", NO_METRICS),
@@ -36,7 +36,7 @@ pub(super) const TOOL: Tool = Tool {
 #[derive(Parser)]
 #[command(group = ArgGroup::new("action").required(true).args(["describe", "alter"]))]
 #[command(group = ArgGroup::new("changes").multiple(true).args(["add_config", "add_config_file", "delete_config"]))]
-struct Options {
+struct ConfigsTool {
     /// Show what is set.
     #[arg(long, conflicts_with = "changes")]
     describe: bool,
@@ -62,7 +62,7 @@ struct Options {
 }
 
 fn run(matches: &ArgMatches) -> Result<String, ClientError> {
-    let options: Options = flags::options(matches);
+    let options: ConfigsTool = flags::options(matches);
     let entities = options.entities.list(matches)?;
     let first = &entities[0];
     let client = options.server.client()?;

@@ -42,18 +42,18 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn client(&self) -> Result<Client, ClientError> {
-        Client::new(&self.bootstrap_server, self.command_config.as_deref(), &[])
+    pub(super) fn client(&self) -> Result<ToolClient, ClientError> {
+        ToolClient::new(&self.bootstrap_server, self.command_config.as_deref(), &[])
     }
 }
 
 /// A cluster with the client properties for it.
-pub(super) struct Client {
+pub(super) struct ToolClient {
     pub(super) target: Target,
     properties: Properties,
 }
 
-impl Client {
+impl ToolClient {
     /// The properties in `overrides` replace those of the `file`.
     pub(super) fn new(brokers: &str, file: Option<&Path>, overrides: &[(String, String)]) -> Result<Self, ClientError> {
         let mut all = file.map(properties::read_client_file).transpose()?.unwrap_or_default();

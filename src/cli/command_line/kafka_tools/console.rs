@@ -10,7 +10,7 @@ use millrace_net::kafka::{
 };
 
 use super::{
-    connect::{Client, Properties, WAIT_PROPERTY, read_properties},
+    connect::{Properties, ToolClient, WAIT_PROPERTY, read_properties},
     tool::refused,
 };
 
@@ -25,8 +25,8 @@ pub(super) fn client(
     file: Option<&Path>,
     overrides: &[(String, String)],
     followed: &[&str],
-) -> Result<Client, ClientError> {
-    let client = Client::new(brokers, file, overrides)?;
+) -> Result<ToolClient, ClientError> {
+    let client = ToolClient::new(brokers, file, overrides)?;
     if let Some(name) = NEEDING_JAVA.into_iter().find(|name| client.get(name).is_some()) {
         return Err(refused(format!(
             "{name} is not supported, because it names Java classes: leave it out"
@@ -45,7 +45,7 @@ pub(super) fn client(
 
 /// Connects once `topic` exists. With `may_create` the broker creates it, if its settings allow that.
 pub(super) fn connect_to_topic(
-    client: &Client,
+    client: &ToolClient,
     topic: &str,
     may_create: bool,
     wait: Duration,

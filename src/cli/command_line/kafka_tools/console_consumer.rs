@@ -11,14 +11,14 @@ use millrace_client::{
 };
 
 use super::{
-    connect::{CHECK_WAIT, Client, IN_ERRORS, WORK_WAIT},
+    connect::{CHECK_WAIT, IN_ERRORS, ToolClient, WORK_WAIT},
     console::{self, LineProperties},
     flags,
     pattern::{self, Pattern, name_of},
     tool::{Tool, refused},
 };
 use crate::command_line::{
-    config::{self, Kind},
+    config::{self, ResourceKind},
     name_and_value,
 };
 
@@ -26,7 +26,7 @@ const USE_CONSUME: &str = "Use `millrace consume` with --format, --decode or --o
 
 pub(super) const TOOL: Tool = Tool {
     name: "kafka-console-consumer",
-    command: Options::command,
+    command: ConsumerTool::command,
     unsupported: &[
         ("--enable-systest-events", "Leave it out"),
         ("--new-consumer", "Leave it out"),
@@ -38,7 +38,7 @@ pub(super) const TOOL: Tool = Tool {
 /// Prints the records of topics as they come.
 #[derive(Parser)]
 #[command(group = ArgGroup::new("topics").required(true).args(["topic", "include"]))]
-struct Options {
+struct ConsumerTool {
     /// Brokers of the cluster, separated by commas.
     #[arg(long, alias = IN_ERRORS, value_name = "HOST:PORT")]
     bootstrap_server: String,
@@ -107,7 +107,7 @@ fn offset(text: &str) -> Result<Place, &'static str> {
 }
 
 fn run(matches: &ArgMatches) -> Result<String, ClientError> {
-    let options: Options = flags::options(matches);
+    let options: ConsumerTool = flags::options(matches);
     let client = console::client(
         TOOL.name,
         &options.bootstrap_server,
@@ -166,12 +166,12 @@ fn run(matches: &ArgMatches) -> Result<String, ClientError> {
 }
 
 /// The value of a client property whose default is true.
-fn is_on(client: &Client, name: &str) -> Result<bool, ClientError> {
+fn is_on(client: &ToolClient, name: &str) -> Result<bool, ClientError> {
     client.get(name).map_or(Ok(true), |value| console::boolean(name, value))
 }
 
-impl Options {
-    fn group(&self, client: &Client) -> Result<Option<String>, ClientError> {
+impl ConsumerTool {
+    fn group(&self, client: &ToolClient) -> Result<Option<String>, ClientError> {
         let in_properties = client.get("group.id");
         let Some(group) = self.group.as_deref().or(in_properties) else {
             return Ok(None);
@@ -194,7 +194,7 @@ impl Options {
         Ok(Some(group.to_owned()))
     }
 
-    fn start(&self, client: &Client) -> Result<Place, ClientError> {
+    fn start(&self, client: &ToolClient) -> Result<Place, ClientError> {
         let default = if self.from_beginning {
             Place::Beginning
         } else {
@@ -277,7 +277,7 @@ fn check_class(option: &str, class: Option<&str>, supported: &str) -> Result<(),
 fn log_append_topics(cluster: &mut Cluster, topics: &[String]) -> Result<BTreeSet<String>, ClientError> {
     let mut found = BTreeSet::new();
     for topic in topics {
-        let settings = config::describe(cluster, Kind::Topic, topic)
+        let settings = config::describe(cluster, ResourceKind::Topic, topic)
             .map_err(|error| refused(format!("print.timestamp needs the topic's settings: {error}")))?;
         let kind = settings.iter().find(|setting| setting.name == "message.timestamp.type");
         if kind.is_some_and(|kind| kind.value.as_deref() == Some("LogAppendTime")) {

@@ -19,7 +19,7 @@ const RETRYING: &str = "Leave it out: the tool retries for 30 s";
 
 pub(super) const TOOL: Tool = Tool {
     name: "kafka-console-producer",
-    command: Options::command,
+    command: ProducerTool::command,
     unsupported: &[
         ("--batch-size", BATCHING),
         ("--line-reader", "Use `millrace produce --input json`"),
@@ -38,7 +38,7 @@ pub(super) const TOOL: Tool = Tool {
 
 /// Writes each line of standard input as a record.
 #[derive(Parser)]
-struct Options {
+struct ProducerTool {
     /// Brokers of the cluster, separated by commas.
     #[arg(long, visible_alias = "broker-list", alias = IN_ERRORS, value_name = "HOST:PORT")]
     bootstrap_server: String,
@@ -73,7 +73,7 @@ struct Options {
 }
 
 fn run(matches: &ArgMatches) -> Result<String, ClientError> {
-    let options: Options = flags::options(matches);
+    let options: ProducerTool = flags::options(matches);
     let client = console::client(
         TOOL.name,
         &options.bootstrap_server,

@@ -8,7 +8,7 @@ use millrace_client::requests::ClientError;
 use millrace_net::kafka::messages::DescribeClusterRequest;
 
 use super::{
-    connect::{Client, IN_ERRORS, missing_brokers},
+    connect::{IN_ERRORS, ToolClient, missing_brokers},
     flags,
     tool::Tool,
 };
@@ -60,7 +60,7 @@ fn run(matches: &ArgMatches) -> Result<String, ClientError> {
         bootstrap,
         config,
     } = flags::options(matches);
-    let client = Client::new(&bootstrap, config.as_deref(), &[])?;
+    let client = ToolClient::new(&bootstrap, config.as_deref(), &[])?;
     client.connect_when(Duration::from_secs(timeout.into()), |cluster| {
         Ok(missing_brokers(count_brokers(cluster)?, expected_brokers))
     })?;

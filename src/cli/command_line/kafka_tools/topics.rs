@@ -27,7 +27,7 @@ use crate::command_line::{name_and_value, topic};
 
 pub(super) const TOOL: Tool = Tool {
     name: "kafka-topics",
-    command: Options::command,
+    command: TopicsTool::command,
     unsupported: &[
         ("--delete-config", "Use `kafka-configs --alter --delete-config`"),
         ("--disable-rack-aware", "Place the replicas with --replica-assignment"),
@@ -45,7 +45,7 @@ const COLLISION_WARNING: &str = "WARNING: Due to limitations in metric names, to
 /// Creates, lists, describes, enlarges and deletes topics.
 #[derive(Parser)]
 #[command(group = ArgGroup::new("action").required(true).args(["create", "list", "describe", "alter", "delete"]))]
-struct Options {
+struct TopicsTool {
     /// Create a topic.
     #[arg(long, requires = "topic")]
     create: bool,
@@ -110,7 +110,7 @@ fn replicas(text: &str) -> Result<Replicas, &'static str> {
 }
 
 fn run(matches: &ArgMatches) -> Result<String, ClientError> {
-    let options: Options = flags::options(matches);
+    let options: TopicsTool = flags::options(matches);
     if options.alter && !options.config.is_empty() {
         return Err(refused(
             "--alter takes no --config: use `kafka-configs --alter --topic NAME --add-config NAME=VALUE`",
@@ -130,7 +130,7 @@ fn run(matches: &ArgMatches) -> Result<String, ClientError> {
     })
 }
 
-impl Options {
+impl TopicsTool {
     fn act(&self, cluster: &mut Cluster, target: &Target) -> Result<String, ClientError> {
         if self.create {
             return self.create(cluster);

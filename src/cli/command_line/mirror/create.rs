@@ -25,7 +25,7 @@ use crate::{
 
 /// The cluster that is copied.
 #[derive(Args)]
-pub(super) struct Source {
+pub(super) struct SourceCluster {
     /// Brokers of the cluster to copy from, separated by commas.
     #[arg(long = "from", value_name = "HOST:PORT", value_parser = brokers)]
     pub(super) brokers: String,
@@ -37,9 +37,9 @@ pub(super) struct Source {
 
 #[derive(Args)]
 #[command(group = ArgGroup::new("selection").required(true).multiple(true))]
-pub(super) struct Options {
+pub(super) struct CreateOptions {
     #[command(flatten)]
-    source: Source,
+    source: SourceCluster,
     /// Copy this topic. Can be given more than once.
     #[arg(long = "topic", value_name = "TOPIC", value_delimiter = ',', group = "selection")]
     topics: Vec<String>,
@@ -78,7 +78,7 @@ pub(super) struct Options {
     dry_run: bool,
 }
 
-impl Options {
+impl CreateOptions {
     pub(super) fn run(self, mirror: &Named) -> Result<String, ClientError> {
         let (name, is_dry_run) = (&mirror.name, self.dry_run);
         let spec = Spec {

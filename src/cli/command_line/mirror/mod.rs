@@ -19,8 +19,8 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 
 use self::{
-    create::{Options, Source},
-    session::Session,
+    create::{CreateOptions, SourceCluster},
+    session::MirrorSession,
 };
 use super::{At, question};
 use crate::output::{Output, report, show};
@@ -38,7 +38,7 @@ enum Command {
     /// copies are read-only. For a mirror that exists, the options replace the earlier ones.
     Create {
         #[command(flatten)]
-        options: Options,
+        options: CreateOptions,
         #[command(flatten)]
         mirror: Named,
     },
@@ -63,7 +63,7 @@ enum Command {
         #[command(flatten)]
         mirror: Named,
         #[command(flatten)]
-        options: promote::Options,
+        options: promote::PromoteOptions,
     },
     /// Makes the topics writable without the source. What has not been copied is missing, and open
     /// transactions are aborted.
@@ -115,7 +115,7 @@ enum Command {
         #[command(flatten)]
         mirror: Named,
         #[command(flatten)]
-        source: Source,
+        source: SourceCluster,
     },
 }
 
@@ -142,7 +142,7 @@ impl Mirror {
         match self.command {
             Command::Create { mirror, options } => options.run(&mirror),
             Command::Status { name, output, at } => {
-                let mut session = Session::open(&at.target()?, &name.unwrap_or_default(), "asking the nodes")?;
+                let mut session = MirrorSession::open(&at.target()?, &name.unwrap_or_default(), "asking the nodes")?;
                 let all: Vec<Status> = session.ask(Action::Status)?;
                 Ok(show(output, &all, |all| text::statuses(all)))
             }
@@ -164,8 +164,8 @@ impl Mirror {
 
 impl Named {
     /// `work` is shown as progress.
-    fn open(&self, work: &str) -> Result<Session, ClientError> {
-        Session::open(&self.at.target()?, &self.name, work)
+    fn open(&self, work: &str) -> Result<MirrorSession, ClientError> {
+        MirrorSession::open(&self.at.target()?, &self.name, work)
     }
 
     fn ask<T: DeserializeOwned>(&self, action: Action, work: &str) -> Result<T, ClientError> {
@@ -229,9 +229,9 @@ fn delete(mirror: &Named, with_topics: bool, is_confirmed: bool) -> Result<Strin
     mirror.change(Action::Delete { with_topics }, "deleting", "is deleted")
 }
 
-fn reverse(mirror: &Named, source: Source) -> Result<String, ClientError> {
+fn reverse(mirror: &Named, source: SourceCluster) -> Result<String, ClientError> {
     let outcome = format!("copies from {} now", escaped(&source.brokers));
-    let Source { brokers, client_file } = source;
+    let SourceCluster { brokers, client_file } = source;
     let mut session = mirror.open("reversing")?;
     // The operator can end a transaction that would hold it up until its timeout.
     session.tells_at_once = true;

@@ -13,7 +13,7 @@ use super::{Named, text};
 use crate::output::show;
 
 #[derive(Args)]
-pub(super) struct Options {
+pub(super) struct PromoteOptions {
     /// Promote only this topic, with its groups. The others stay copies. Can be given more than once
     /// [default: all topics].
     #[arg(long = "topic", value_name = "TOPIC", value_delimiter = ',')]
@@ -32,7 +32,7 @@ pub(super) struct Options {
     wait: Duration,
 }
 
-impl Options {
+impl PromoteOptions {
     pub(super) fn run(self, mirror: &Named) -> Result<String, ClientError> {
         let (name, wait) = (escaped(&mirror.name), self.wait);
         let stage = (!self.topics.is_empty()).then(|| Stage {

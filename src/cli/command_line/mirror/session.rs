@@ -17,7 +17,7 @@ use millrace_client::requests::{
 };
 use serde::de::DeserializeOwned;
 
-use crate::{admin_command, progress::Progress};
+use crate::{admin_command, progress::ProgressLine};
 
 /// Time between two attempts.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -25,20 +25,20 @@ const PAUSE: Duration = Duration::from_millis(100);
 const TELL_EVERY: Duration = Duration::from_secs(30);
 
 /// A connection for the commands of one mirror, with the line that shows their progress.
-pub(super) struct Session {
+pub(super) struct MirrorSession {
     cluster: Cluster,
     name: String,
-    pub(super) progress: Progress,
+    pub(super) progress: ProgressLine,
     /// Each new reason for a wait is printed at once, also without a terminal.
     pub(super) tells_at_once: bool,
 }
 
-impl Session {
+impl MirrorSession {
     pub(super) fn open(target: &Target, name: &str, work: &str) -> Result<Self, ClientError> {
         Ok(Self {
             cluster: Cluster::connect(target)?,
             name: name.to_owned(),
-            progress: Progress::waiting(work),
+            progress: ProgressLine::waiting(work),
             tells_at_once: false,
         })
     }

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::{
     Named,
-    session::{Session, unless},
+    session::{MirrorSession, unless},
     text::{count, labelled},
 };
 use crate::output::show;
@@ -95,14 +95,14 @@ pub(super) fn run(mirror: &Named, wanted: &[String], wait: Duration) -> Result<S
     unless(show(mirror.output, &verified, Verified::to_text), failure)
 }
 
-fn status(session: &mut Session) -> Result<Status, ClientError> {
+fn status(session: &mut MirrorSession) -> Result<Status, ClientError> {
     let mut all: Vec<Status> = session.ask(Action::Status)?;
     all.pop()
         .ok_or_else(|| ClientError::Response("it has no mirror".to_owned()))
 }
 
 /// The topics and partitions that the source has now, and that get no copy within `wait`.
-fn uncopied(session: &mut Session, wanted: &[String], wait: Duration) -> Result<Vec<Difference>, ClientError> {
+fn uncopied(session: &mut MirrorSession, wanted: &[String], wait: Duration) -> Result<Vec<Difference>, ClientError> {
     let (began, status) = (Instant::now(), status(session)?);
     // Release 0.2 has neither that key nor this command.
     let mut left: Vec<Uncopied> = match status.missing {
@@ -150,7 +150,7 @@ impl Verified {
     /// Compares partitions to the ends of their copies. Returns the rests, each with whether it is being copied.
     fn compare(
         &mut self,
-        session: &mut Session,
+        session: &mut MirrorSession,
         mut waiting: VecDeque<Cursor>,
     ) -> Result<Vec<(Cursor, bool)>, ClientError> {
         let mut rests = Vec::new();

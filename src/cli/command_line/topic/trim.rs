@@ -29,12 +29,12 @@ use super::TIMEOUT_MS;
 use crate::{
     admin::replicas::ids,
     command_line::{
-        config::{self, Kind},
+        config::{self, ResourceKind},
         partitions::select,
         question,
     },
     output::table,
-    progress::Progress,
+    progress::ProgressLine,
 };
 
 /// Whether records are deleted.
@@ -51,11 +51,11 @@ pub(super) enum Mode {
 pub(super) struct Trimmed {
     topic: String,
     dry_run: bool,
-    partitions: Vec<Partition>,
+    partitions: Vec<TrimmedPartition>,
 }
 
 #[derive(Serialize)]
-struct Partition {
+struct TrimmedPartition {
     partition: i32,
     start_offset: i64,
     old_start_offset: i64,
@@ -63,7 +63,7 @@ struct Partition {
 
 impl Trimmed {
     pub(super) fn to_text(&self) -> String {
-        let line = |p: &Partition| {
+        let line = |p: &TrimmedPartition| {
             let subject = format!("partition {} of topic {}", p.partition, self.topic);
             let (start, old) = (p.start_offset, p.old_start_offset);
             match self.dry_run {
@@ -118,7 +118,7 @@ pub(super) fn trim(
         delete_records(cluster, topic, &starts, &mut deletions).map_err(|error| deletions.add_to(error))?;
         starts = deletions.done;
     }
-    let partitions = old.into_iter().map(|(partition, old_start_offset)| Partition {
+    let partitions = old.into_iter().map(|(partition, old_start_offset)| TrimmedPartition {
         partition,
         start_offset: starts[&partition],
         old_start_offset,
@@ -140,7 +140,7 @@ fn foresee_refusal(cluster: &mut Cluster, topic: &ByteString) -> Result<(), Clie
     if cluster.topic(topic)?.is_internal && !letter_topics::is_own_topic(topic) {
         return refuse("it is internal");
     }
-    let settings = match config::describe(cluster, Kind::Topic, topic) {
+    let settings = match config::describe(cluster, ResourceKind::Topic, topic) {
         // A user may be allowed to delete records, but not to read settings.
         Err(ClientError::Refused(reason)) => {
             tell(format_args!(
@@ -224,7 +224,7 @@ fn delete_records(
     wanted: &BTreeMap<i32, i64>,
     Deletions { done, unconfirmed }: &mut Deletions,
 ) -> Result<(), ClientError> {
-    let progress = Progress::counting(wanted.len(), "partitions trimmed");
+    let progress = ProgressLine::counting(wanted.len(), "partitions trimmed");
     let mut attempts = Attempts::new(PATIENCE);
     let mut failure = None;
     loop {

@@ -14,7 +14,7 @@ use millrace_client::{
     consumer::{Record, fetch_description},
     requests::{ClientError, Target, tell, terminal::escaped},
 };
-use millrace_values::{Cache, Decoder, Framed, Loaded, Part, SchemaId, Subject, TypeId};
+use millrace_values::{Cache, Decoder, Framed, KeyOrValue, Loaded, SchemaId, Subject, TypeId};
 
 use super::built_in::BuiltIn;
 
@@ -54,12 +54,12 @@ impl Decoded {
 }
 
 /// Where schemas come from.
-pub(super) enum Source {
+pub(super) enum SchemaSource {
     Url(Box<Registry>),
     BuiltIn(BuiltIn),
 }
 
-impl Source {
+impl SchemaSource {
     /// The registry that the user has named, or else that of the cluster.
     pub(super) fn of(named: Option<Registry>, cluster: &Target) -> Self {
         match named {
@@ -79,7 +79,7 @@ impl Source {
 /// The sources of types, and what was loaded from them.
 pub(super) struct Decoding {
     config: Config,
-    registry: Option<Source>,
+    registry: Option<SchemaSource>,
     schemas: Cache,
     layouts: Cache,
     /// The subjects of each topic's keys and values.
@@ -122,7 +122,7 @@ pub(super) fn registry(flag: Option<&str>, all: &BTreeMap<String, String>) -> Re
 }
 
 impl Decoding {
-    pub(super) fn new(config: Config, registry: Option<Source>) -> Self {
+    pub(super) fn new(config: Config, registry: Option<SchemaSource>) -> Self {
         Self {
             config,
             registry,
@@ -134,13 +134,13 @@ impl Decoding {
     }
 
     /// Replaces `decoded` with the result for a part of the record.
-    pub(super) fn decode(&mut self, record: &Record<'_>, part: Part, label: Label, decoded: &mut Decoded) {
+    pub(super) fn decode(&mut self, record: &Record<'_>, part: KeyOrValue, label: Label, decoded: &mut Decoded) {
         decoded.json.clear();
         decoded.label.clear();
         decoded.error = None;
         let (name, bytes) = match part {
-            Part::Key => ("key", record.key()),
-            Part::Value => ("value", record.value()),
+            KeyOrValue::Key => ("key", record.key()),
+            KeyOrValue::Value => ("value", record.value()),
         };
         let Some(framed) = bytes.and_then(|bytes| Framed::of(part, bytes, record.headers())) else {
             return;
@@ -173,18 +173,18 @@ impl Decoding {
     }
 
     /// `None` for a schema if there is no registry.
-    fn decoder(&mut self, topic: &str, part: Part, id: TypeId) -> Option<Loaded> {
+    fn decoder(&mut self, topic: &str, part: KeyOrValue, id: TypeId) -> Option<Loaded> {
         Some(match id {
             TypeId::Schema(schema) => {
                 let registry = self.registry.as_mut()?;
                 let subjects = match self.subjects.get(topic) {
                     Some(subjects) => subjects,
                     None => (self.subjects.entry(topic.to_owned()))
-                        .or_insert([Part::Key, Part::Value].map(|part| Subject::of(topic, part))),
+                        .or_insert([KeyOrValue::Key, KeyOrValue::Value].map(|part| Subject::of(topic, part))),
                 };
-                let subject = Some(&subjects[usize::from(part == Part::Value)]);
+                let subject = Some(&subjects[usize::from(part == KeyOrValue::Value)]);
                 let loaded = cached(&mut self.schemas, subject, id, || registry.load(subject, schema));
-                if matches!(registry, Source::BuiltIn(built_in) if built_in.is_missing()) {
+                if matches!(registry, SchemaSource::BuiltIn(built_in) if built_in.is_missing()) {
                     self.registry = None;
                     return None;
                 }

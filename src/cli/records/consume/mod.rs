@@ -62,7 +62,7 @@ const STAYING: Duration = Duration::from_millis(i32::MAX as u64);
 #[derive(clap::Args)]
 pub struct Consume {
     #[command(flatten)]
-    options: Options,
+    options: ConsumeOptions,
     /// The cluster.
     #[command(flatten)]
     at: At,
@@ -82,7 +82,7 @@ pub struct Following {
 }
 
 #[derive(clap::Args)]
-struct Options {
+struct ConsumeOptions {
     /// Names of the topics.
     #[arg(value_name = "TOPIC", required = true, value_delimiter = ',')]
     topics: Vec<String>,
@@ -153,7 +153,7 @@ impl Following {
     /// # Errors
     /// [`ClientError`].
     pub fn run(self, target: &Target) -> Result<u64, ClientError> {
-        let options = Options {
+        let options = ConsumeOptions {
             topics: self.topics,
             group: self.group,
             share: None,
@@ -186,7 +186,7 @@ impl Consume {
     }
 }
 
-impl Options {
+impl ConsumeOptions {
     /// Returns the number of printed records.
     fn print(self, target: &Target, properties: &BTreeMap<String, String>) -> Result<u64, ClientError> {
         let stop = stop_on_signals().map_err(|source| ClientError::Stream {
@@ -299,7 +299,7 @@ impl Options {
                 tell(format_args!("millrace: no schemas are looked up: {error}"));
                 None
             }
-            registry => Some(decoding::Source::of(registry?, target)),
+            registry => Some(decoding::SchemaSource::of(registry?, target)),
         };
         Ok(Some(Decoding::new(config.clone(), registry)))
     }

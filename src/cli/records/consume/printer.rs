@@ -11,7 +11,7 @@ use millrace_client::{
     consumer::{Offsets, Record},
     requests::ClientError,
 };
-use millrace_values::Part;
+use millrace_values::KeyOrValue;
 use rustix::{
     event::{self, PollFd, PollFlags, Timespec},
     io::Errno,
@@ -145,10 +145,10 @@ impl Printer {
             }
         };
         if has_key {
-            decoding.decode(record, Part::Key, label, &mut self.key);
+            decoding.decode(record, KeyOrValue::Key, label, &mut self.key);
         }
         if has_value {
-            decoding.decode(record, Part::Value, label, &mut self.value);
+            decoding.decode(record, KeyOrValue::Value, label, &mut self.value);
         }
     }
 

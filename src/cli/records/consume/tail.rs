@@ -38,13 +38,13 @@ struct Search {
 }
 
 #[derive(PartialEq, Eq, Debug)]
-enum Step {
+enum TailStep {
     ReadFrom(i64),
     Found(i64),
 }
 
 impl Search {
-    fn new(log: Range<i64>, wanted: u64) -> (Self, Step) {
+    fn new(log: Range<i64>, wanted: u64) -> (Self, TailStep) {
         let mut search = Self {
             log_start: log.start.min(log.end),
             window: log.end..log.end,
@@ -65,35 +65,35 @@ impl Search {
         self.surplus.is_some_and(|surplus| self.met > surplus)
     }
 
-    fn end_window(&mut self) -> Step {
+    fn end_window(&mut self) -> TailStep {
         let (met, Range { start, end }) = (std::mem::take(&mut self.met), self.window.clone());
         if self.surplus.is_some() {
             // Records were deleted between the two readings.
-            return Step::Found(end);
+            return TailStep::Found(end);
         }
         if met > self.wanted {
             self.surplus = Some(met - self.wanted);
-            return Step::ReadFrom(start);
+            return TailStep::ReadFrom(start);
         }
         self.wanted -= met;
         let wanted = i64::try_from(self.wanted).unwrap_or(i64::MAX);
         if wanted == 0 {
-            return Step::Found(start);
+            return TailStep::Found(start);
         }
         if start - self.log_start <= wanted {
-            return Step::Found(self.log_start);
+            return TailStep::Found(self.log_start);
         }
         let width = wanted.max((end - start).saturating_mul(GROWTH));
         self.window = (start - width).max(self.log_start)..start;
-        Step::ReadFrom(self.window.start)
+        TailStep::ReadFrom(self.window.start)
     }
 
     /// `None` if the window continues after the batch.
-    fn read(&mut self, batch: &mut Batch) -> Result<Option<Step>, ClientError> {
+    fn read(&mut self, batch: &mut Batch) -> Result<Option<TailStep>, ClientError> {
         while let Some(record) = batch.next_record() {
             let offset = record.map_err(explained)?.offset();
             if self.meet(offset) {
-                return Ok(Some(Step::Found(offset)));
+                return Ok(Some(TailStep::Found(offset)));
             }
             if offset + 1 >= self.window.end {
                 return Ok(Some(self.end_window()));
@@ -114,8 +114,8 @@ pub(super) fn starts(
     let (mut found, mut searches) = (BTreeMap::new(), BTreeMap::new());
     for (key, log) in logs {
         match Search::new(log, count) {
-            (_, Step::Found(offset)) => _ = found.insert(key, offset),
-            (search, Step::ReadFrom(_)) => _ = searches.insert(key, search),
+            (_, TailStep::Found(offset)) => _ = found.insert(key, offset),
+            (search, TailStep::ReadFrom(_)) => _ = searches.insert(key, search),
         }
     }
     let windows = (searches.iter()).map(|(key, search)| (key.clone(), Seek::Offset(search.window.start)));
@@ -131,7 +131,7 @@ pub(super) fn starts(
             Some(Event::Moved { partition, offset, .. }) => match searches.get_mut(&partition) {
                 None => continue,
                 // Retention has deleted the window, or its start.
-                Some(search) if offset >= search.window.end => (partition, Some(Step::Found(offset))),
+                Some(search) if offset >= search.window.end => (partition, Some(TailStep::Found(offset))),
                 Some(search) if offset > search.window.start => {
                     (search.log_start, search.window.start) = (offset, offset);
                     (search.met, search.surplus) = (0, None);
@@ -147,8 +147,8 @@ pub(super) fn starts(
         };
         read_at = Instant::now();
         match step {
-            Some(Step::ReadFrom(offset)) => consumer.seek(&key, Seek::Offset(offset)).map_err(explained)?,
-            Some(Step::Found(offset)) => {
+            Some(TailStep::ReadFrom(offset)) => consumer.seek(&key, Seek::Offset(offset)).map_err(explained)?,
+            Some(TailStep::Found(offset)) => {
                 consumer.pause(&key).map_err(explained)?;
                 searches.remove(&key);
                 found.insert(key, offset);
@@ -174,11 +174,11 @@ mod tests {
         let (mut search, mut step) = Search::new(log, wanted);
         for windows in 0.. {
             let from = match step {
-                Step::Found(offset) => return (offset, windows),
-                Step::ReadFrom(from) => from,
+                TailStep::Found(offset) => return (offset, windows),
+                TailStep::ReadFrom(from) => from,
             };
             let first = records.iter().find(|offset| **offset >= from && search.meet(**offset));
-            step = first.map_or_else(|| search.end_window(), |offset| Step::Found(*offset));
+            step = first.map_or_else(|| search.end_window(), |offset| TailStep::Found(*offset));
         }
         unreachable!("the range has no end")
     }

@@ -23,7 +23,7 @@ use millrace_broker::{
 };
 use millrace_cli_common::{
     output::{Output, show, table},
-    progress::Progress,
+    progress::ProgressLine,
 };
 use millrace_cluster::{metadata::Image, raft};
 use millrace_engine::{
@@ -51,13 +51,13 @@ const PROGRESS_BYTES: u64 = 1 << 20;
 
 /// `millrace log …`
 #[derive(Subcommand)]
-pub enum Log {
+pub enum LogCommand {
     /// Reads all records and compares them with their checksums. The exit code is 3 if any is
     /// damaged or missing.
     Verify {
         /// What is read.
         #[command(flatten)]
-        stored: Stored,
+        stored: StoredRecords,
         /// Form of the output.
         #[arg(long, value_enum, default_value_t)]
         output: Output,
@@ -78,7 +78,7 @@ pub enum Log {
     Export {
         /// What is read.
         #[command(flatten)]
-        stored: Stored,
+        stored: StoredRecords,
         /// Folder to create, with a folder for each partition.
         #[arg(long, value_name = "DIR")]
         to: PathBuf,
@@ -90,7 +90,7 @@ pub enum Log {
 
 /// Records of a stopped broker.
 #[derive(clap::Args)]
-pub struct Stored {
+pub struct StoredRecords {
     /// Data folder of the stopped broker.
     #[arg(long, value_name = "DIR", default_value = "millrace-data")]
     data_dir: PathBuf,
@@ -173,7 +173,7 @@ impl Read {
 
 /// The records of a partition that were read.
 #[derive(Serialize, Debug)]
-struct Found {
+struct ReadRecords {
     partition: String,
     /// First offset; `None` if there are no records.
     from: Option<i64>,
@@ -193,7 +193,7 @@ struct Found {
     only_in_store: Option<OnlyInStore>,
 }
 
-impl Found {
+impl ReadRecords {
     fn new(partition: String) -> Self {
         Self {
             partition,
@@ -221,7 +221,7 @@ impl Found {
     }
 }
 
-impl Log {
+impl LogCommand {
     /// Runs the command.
     ///
     /// # Errors
@@ -231,7 +231,7 @@ impl Log {
             Self::Verify { stored, output } => read(&stored.data_dir, async move |reader| {
                 let found = reader.read_all(stored.topic.as_deref(), None).await?;
                 Ok(show(output, &found, |all| {
-                    let row = |f: &Found| {
+                    let row = |f: &ReadRecords| {
                         let from = f.from.unwrap_or(f.until);
                         let numbers = [from, f.until].map(|n| n.to_string());
                         let [from, until] = numbers;
@@ -259,7 +259,7 @@ impl Log {
                 }
                 read(&stored.data_dir, async move |reader| {
                     let found = reader.read_all(stored.topic.as_deref(), Some(&to)).await?;
-                    let line = |f: &Found| {
+                    let line = |f: &ReadRecords| {
                         let from = f.from.unwrap_or(0);
                         format!(
                             "{}: offsets {from} to {}, {} records\n",
@@ -276,7 +276,7 @@ impl Log {
 /// Opens a data folder that no broker uses and has `work` read it.
 fn read<W>(data_dir: &Path, work: W) -> Result<Read, OfflineError>
 where
-    W: AsyncFnOnce(&mut Reader) -> Result<String, OfflineError> + 'static,
+    W: AsyncFnOnce(&mut FolderReader) -> Result<String, OfflineError> + 'static,
 {
     let is_copy = shard::set_aside::is_copy(data_dir);
     let _lock = (!is_copy).then(|| identity::lock(data_dir)).transpose()?;
@@ -302,8 +302,8 @@ where
     let reading = async move {
         let host =
             LinuxHost::new(&dir).map_err(|e| OfflineError::Executor(format!("cannot open the data folder: {e}")))?;
-        let progress = Progress::waiting("reading the journals and the metadata");
-        let mut reader = Reader::open(host, &dir).await?;
+        let progress = ProgressLine::waiting("reading the journals and the metadata");
+        let mut reader = FolderReader::open(host, &dir).await?;
         drop(progress);
         reader.damage.extend(missing);
         if is_copy {
@@ -322,7 +322,7 @@ where
     millrace_runtime::block_on(reading).map_err(|e| OfflineError::Executor(e.to_string()))?
 }
 
-struct Reader {
+struct FolderReader {
     host: LinuxHost,
     dir: PathBuf,
     salvage: Salvage<LinuxHost>,
@@ -335,7 +335,7 @@ struct Reader {
     notes: Vec<String>,
 }
 
-impl Reader {
+impl FolderReader {
     async fn open(host: LinuxHost, dir: &Path) -> Result<Self, OfflineError> {
         let salvage = Salvage::open(host.clone(), dir).await?;
         let mut damage = salvage.damage().to_vec();
@@ -413,7 +413,7 @@ impl Reader {
     }
 
     /// Reads all partitions and all that is set aside, or only one topic, and exports the records to the folder `to`.
-    async fn read_all(&mut self, only: Option<&str>, to: Option<&Path>) -> Result<Vec<Found>, OfflineError> {
+    async fn read_all(&mut self, only: Option<&str>, to: Option<&Path>) -> Result<Vec<ReadRecords>, OfflineError> {
         let mut partitions = self.partitions();
         let mut entries = shard::set_aside::list(&self.host, &self.dir).map_err(export::failed(&self.dir))?;
         if let Some(name) = only {
@@ -429,11 +429,11 @@ impl Reader {
             }
         }
         let mut all = Vec::new();
-        let progress = Progress::counting(partitions.len(), "partitions read");
+        let progress = ProgressLine::counting(partitions.len(), "partitions read");
         let (mut bytes, mut shown) = (0, 0);
         for (partition, key) in partitions {
             let mut files = to.map(|to| Files::new(to.join(&partition))).transpose()?;
-            let mut found = Found::new(partition);
+            let mut found = ReadRecords::new(partition);
             let mut transactions = Tracker::default();
             let damage = self.salvage.visit(key, |batch| {
                 found.note(batch);

@@ -7,7 +7,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use millrace_broker::shard::set_aside::{Entry, Form};
+use millrace_broker::shard::set_aside::{Form, SetAsideRecords};
 use millrace_engine::{
     StorageError,
     disk::linux::LinuxHost,
@@ -17,7 +17,7 @@ use millrace_engine::{
 };
 
 use super::{
-    Found, OfflineError,
+    OfflineError, ReadRecords,
     export::{Files, failed},
 };
 
@@ -27,11 +27,14 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// Reads an entry, and exports its records to a folder of the same name below `to`.
 pub(super) async fn read(
     (host, data_dir): (&LinuxHost, &Path),
-    entry: &Entry,
+    entry: &SetAsideRecords,
     to: Option<&Path>,
-) -> Result<(Found, Vec<Damage>), OfflineError> {
+) -> Result<(ReadRecords, Vec<Damage>), OfflineError> {
     let (path, name) = (data_dir.join(entry.path()), entry.path().with_extension(""));
-    let (mut found, to) = (Found::new(name.display().to_string()), to.map(|to| to.join(&name)));
+    let (mut found, to) = (
+        ReadRecords::new(name.display().to_string()),
+        to.map(|to| to.join(&name)),
+    );
     let damage = match entry.form {
         Form::Batches => {
             let damage = count_batches(&path, entry, &mut found)?;
@@ -74,7 +77,11 @@ fn export_file(path: &Path, to: Option<PathBuf>, name: &str) -> Result<(), Offli
 }
 
 /// Checks and counts the batches of a file, up to the first damage.
-fn count_batches(path: &Path, entry: &Entry, found: &mut Found) -> Result<Option<Damage>, StorageError> {
+fn count_batches(
+    path: &Path,
+    entry: &SetAsideRecords,
+    found: &mut ReadRecords,
+) -> Result<Option<Damage>, StorageError> {
     let unreadable = |source| StorageError::Io {
         operation: "read",
         path: path.to_owned(),

@@ -33,7 +33,7 @@ pub(super) struct Shape<'a> {
 }
 
 /// The settings of a topic by which it refuses single records.
-pub(super) struct Limits {
+pub(super) struct RecordLimits {
     batch_bytes: usize,
     needs_keys: bool,
     past_ms: i64,
@@ -42,7 +42,7 @@ pub(super) struct Limits {
     keeps_timestamps: bool,
 }
 
-impl Limits {
+impl RecordLimits {
     /// Kafka's defaults stand in if the user may not read the settings.
     pub(super) fn of(cluster: &mut Cluster, topic: &str) -> Self {
         let request = DescribeConfigsRequest {

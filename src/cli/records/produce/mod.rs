@@ -46,14 +46,14 @@ const BLOCKS: usize = 16;
 #[derive(clap::Args)]
 pub struct Produce {
     #[command(flatten)]
-    options: Options,
+    options: ProduceOptions,
     /// The cluster.
     #[command(flatten)]
     at: At,
 }
 
 #[derive(clap::Args, Default)]
-struct Options {
+struct ProduceOptions {
     /// Name of the topic.
     #[arg(required_unless_present = "keep_topic")]
     topic: Option<String>,
@@ -153,16 +153,16 @@ impl Produce {
 /// # Errors
 /// As [`Produce::run`].
 pub fn write_lines(target: Target, topic: String, reader: LineReader, compression: Codec) -> Result<(), ClientError> {
-    let options = Options {
+    let options = ProduceOptions {
         topic: Some(topic),
         reader: Some(reader),
         compression,
-        ..Options::default()
+        ..ProduceOptions::default()
     };
     options.write(target)
 }
 
-impl Options {
+impl ProduceOptions {
     fn write(&self, target: Target) -> Result<(), ClientError> {
         let mut sending = Sending::new(self, target)?;
         let (sender, blocks) = mpsc::sync_channel(BLOCKS);

@@ -20,8 +20,8 @@ use millrace_client::{
 use rustix::fs::{self, FileType};
 
 use super::{
-    Input, Options,
-    limits::{Limits, Shape},
+    Input, ProduceOptions,
+    limits::{RecordLimits, Shape},
     line_reader::LineReader,
     summary::Summary,
     writing::Writing,
@@ -34,13 +34,13 @@ const LOOK: Duration = Duration::from_millis(100);
 const TOPIC_BYTES_MAX: usize = 249;
 
 pub(super) struct Sending<'a> {
-    options: &'a Options,
+    options: &'a ProduceOptions,
     /// The headers of `--header`.
     headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
     target: Target,
     writing: Writing,
     /// The topics so far, each with its number in `writing`.
-    topics: BTreeMap<ByteString, (usize, Limits)>,
+    topics: BTreeMap<ByteString, (usize, RecordLimits)>,
     /// Number of the current line, from 1.
     line: u64,
     /// The time at which the current block was read.
@@ -51,7 +51,7 @@ pub(super) struct Sending<'a> {
 
 impl<'a> Sending<'a> {
     /// Fails at once if the cluster or the topic is not there. The producer would wait for them.
-    pub(super) fn new(options: &'a Options, target: Target) -> Result<Self, ClientError> {
+    pub(super) fn new(options: &'a ProduceOptions, target: Target) -> Result<Self, ClientError> {
         let mut cluster = Cluster::connect(&target)?;
         let headers = options.headers.iter();
         let mut sending = Self {
@@ -78,7 +78,7 @@ impl<'a> Sending<'a> {
             Some(partition) => drop(cluster.partition(&topic, partition)?),
             None => drop(cluster.topic(&topic)?),
         }
-        let limits = Limits::of(cluster, &topic);
+        let limits = RecordLimits::of(cluster, &topic);
         let number = self.writing.add_topic(&topic)?;
         self.topics.insert(topic, (number, limits));
         Ok(())

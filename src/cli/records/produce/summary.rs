@@ -18,7 +18,7 @@ pub(super) struct Summary {
     /// Lines that were sent without a response, so the log may have them.
     uncertain_lines: Vec<LineRange>,
     #[serde(serialize_with = "values")]
-    partitions: BTreeMap<(usize, i32), Partition>,
+    partitions: BTreeMap<(usize, i32), ProducedPartition>,
     pub(super) error: Option<String>,
     /// The last line that was noted.
     #[serde(skip)]
@@ -33,7 +33,7 @@ struct LineRange {
 }
 
 #[derive(Serialize)]
-struct Partition {
+struct ProducedPartition {
     topic: String,
     partition: i32,
     records: u64,
@@ -41,7 +41,7 @@ struct Partition {
     last_offset: Option<i64>,
 }
 
-fn values<S: Serializer>(map: &BTreeMap<(usize, i32), Partition>, out: S) -> Result<S::Ok, S::Error> {
+fn values<S: Serializer>(map: &BTreeMap<(usize, i32), ProducedPartition>, out: S) -> Result<S::Ok, S::Error> {
     out.collect_seq(map.values())
 }
 
@@ -51,7 +51,7 @@ impl Summary {
         self.records += 1;
         extend(&mut self.written_lines, &mut self.line, line);
         let partition = self.partitions.entry((topic.0, receipt.partition));
-        let partition = partition.or_insert_with(|| Partition {
+        let partition = partition.or_insert_with(|| ProducedPartition {
             topic: topic.1.to_string(),
             partition: receipt.partition,
             records: 0,

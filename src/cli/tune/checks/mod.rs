@@ -23,7 +23,7 @@ mod tests {
     use super::*;
     use crate::tune::{
         facts::{Cores, Disk, Interrupt, NetworkCard},
-        finding::State,
+        finding::FindingState,
         tree::Value,
     };
 
@@ -48,7 +48,7 @@ mod tests {
         }
     }
 
-    fn state(facts: &Facts, check: &str) -> State {
+    fn state(facts: &Facts, check: &str) -> FindingState {
         let found = examine(facts);
         let finding = found.iter().find(|finding| finding.check.check == check);
         finding.unwrap_or_else(|| panic!("{check} is checked")).state
@@ -76,15 +76,15 @@ mod tests {
     #[test]
     fn interrupts_belong_on_the_core_without_a_shard() {
         for (interrupts, expected) in [
-            (vec![interrupt("0-7", 7, true)], State::AsWanted),
-            (vec![interrupt("0-7", 2, true)], State::Apply),
+            (vec![interrupt("0-7", 7, true)], FindingState::AsWanted),
+            (vec![interrupt("0-7", 2, true)], FindingState::Apply),
             // It was moved, and has not come since.
-            (vec![interrupt("7", 2, true)], State::AsWanted),
-            (vec![interrupt("0-7", 2, false)], State::ByHand),
+            (vec![interrupt("7", 2, true)], FindingState::AsWanted),
+            (vec![interrupt("0-7", 2, false)], FindingState::ByHand),
             // The kernel gives each core a queue of its own.
             (
                 (0..8).map(|core| interrupt(&core.to_string(), core, false)).collect(),
-                State::AsWanted,
+                FindingState::AsWanted,
             ),
         ] {
             let facts = with_interrupts(interrupts);
@@ -101,7 +101,7 @@ mod tests {
         let remedy = found[0].remedy.as_deref().expect("a remedy");
         assert!(remedy.contains("--cores 37"), "{remedy}");
         facts.cores.kernel = Vec::new();
-        assert_eq!(state(&facts, "network interrupts"), State::AsWanted);
+        assert_eq!(state(&facts, "network interrupts"), FindingState::AsWanted);
     }
 
     #[test]
@@ -126,9 +126,15 @@ mod tests {
             }],
             ..host()
         };
-        assert_eq!(state(&with("none [mq-deadline] kyber"), "I/O scheduler"), State::Apply);
-        assert_eq!(state(&with("[none] mq-deadline"), "I/O scheduler"), State::AsWanted);
-        assert_eq!(state(&with("noop [cfq]"), "I/O scheduler"), State::AsWanted);
+        assert_eq!(
+            state(&with("none [mq-deadline] kyber"), "I/O scheduler"),
+            FindingState::Apply
+        );
+        assert_eq!(
+            state(&with("[none] mq-deadline"), "I/O scheduler"),
+            FindingState::AsWanted
+        );
+        assert_eq!(state(&with("noop [cfq]"), "I/O scheduler"), FindingState::AsWanted);
     }
 
     #[test]
@@ -140,8 +146,8 @@ mod tests {
             }],
             ..host()
         };
-        assert_eq!(state(&with("64"), "requests in the queue"), State::AsWanted);
-        assert_eq!(state(&with("32"), "requests in the queue"), State::Hardware);
+        assert_eq!(state(&with("64"), "requests in the queue"), FindingState::AsWanted);
+        assert_eq!(state(&with("32"), "requests in the queue"), FindingState::Hardware);
         assert!(examine(&with("32")).iter().all(|finding| finding.changes.is_empty()));
     }
 
@@ -155,20 +161,20 @@ mod tests {
             }],
             ..host()
         };
-        assert_eq!(state(&with(true), "write cache"), State::AsWanted);
-        assert_eq!(state(&with(false), "write cache"), State::Hardware);
+        assert_eq!(state(&with(true), "write cache"), FindingState::AsWanted);
+        assert_eq!(state(&with(false), "write cache"), FindingState::Hardware);
         assert!(examine(&with(false)).iter().all(|finding| finding.changes.is_empty()));
     }
 
     #[test]
     fn isolated_cores_are_for_the_shards_unless_others_are_listed() {
         for (shards, are_listed, expected) in [
-            (0..3, false, State::ByHand),
-            (3..6, false, State::ByHand),
-            (3..6, true, State::ByHand),
-            (0..3, true, State::AsWanted),
-            (4..6, false, State::AsWanted),
-            (1..8, false, State::AsWanted),
+            (0..3, false, FindingState::ByHand),
+            (3..6, false, FindingState::ByHand),
+            (3..6, true, FindingState::ByHand),
+            (0..3, true, FindingState::AsWanted),
+            (4..6, false, FindingState::AsWanted),
+            (1..8, false, FindingState::AsWanted),
         ] {
             let mut facts = host();
             facts.cores.isolated = (4..8).collect();
@@ -184,10 +190,10 @@ mod tests {
             steal_percent: Some(steal_percent),
             ..host()
         };
-        assert_eq!(state(&with(Some(2.5), 0.0), "CPU quota"), State::ByHand);
-        assert_eq!(state(&with(Some(8.0), 0.0), "CPU quota"), State::AsWanted);
-        assert_eq!(state(&with(None, 0.9), "steal time"), State::AsWanted);
-        assert_eq!(state(&with(None, 7.5), "steal time"), State::ByHand);
+        assert_eq!(state(&with(Some(2.5), 0.0), "CPU quota"), FindingState::ByHand);
+        assert_eq!(state(&with(Some(8.0), 0.0), "CPU quota"), FindingState::AsWanted);
+        assert_eq!(state(&with(None, 0.9), "steal time"), FindingState::AsWanted);
+        assert_eq!(state(&with(None, 7.5), "steal time"), FindingState::ByHand);
     }
 
     #[test]
@@ -196,8 +202,8 @@ mod tests {
             waiting_percent: Some(percent),
             ..host()
         };
-        assert_eq!(state(&with(4.0), "other programs"), State::AsWanted);
-        assert_eq!(state(&with(40.0), "other programs"), State::ByHand);
+        assert_eq!(state(&with(4.0), "other programs"), FindingState::AsWanted);
+        assert_eq!(state(&with(40.0), "other programs"), FindingState::ByHand);
         let found = examine(&with(40.0));
         let remedies: Vec<&str> = found.iter().filter_map(|finding| finding.remedy.as_deref()).collect();
         assert!(remedies.iter().any(|r| r.contains("AllowedCPUs=7 ")), "{remedies:?}");
@@ -209,8 +215,11 @@ mod tests {
             socket_buffers: vec![value(receive), value(send)],
             ..host()
         };
-        assert_eq!(state(&with("4194304", "8388608"), "socket buffers"), State::AsWanted);
-        assert_eq!(state(&with("4194304", "212992"), "socket buffers"), State::Apply);
+        assert_eq!(
+            state(&with("4194304", "8388608"), "socket buffers"),
+            FindingState::AsWanted
+        );
+        assert_eq!(state(&with("4194304", "212992"), "socket buffers"), FindingState::Apply);
     }
 
     #[test]
@@ -220,7 +229,7 @@ mod tests {
             swappiness: Some(value("60")),
             ..host()
         };
-        assert_eq!(state(&with(true), "swappiness"), State::Apply);
-        assert_eq!(state(&with(false), "swappiness"), State::AsWanted);
+        assert_eq!(state(&with(true), "swappiness"), FindingState::Apply);
+        assert_eq!(state(&with(false), "swappiness"), FindingState::AsWanted);
     }
 }

@@ -8,7 +8,7 @@ use millrace_net::kafka::compression::{self, CompressionError, Unpacker};
 use millrace_records::{BatchError, fetched::take_batch, kafka_batch::BatchInfo, stored};
 
 use super::{
-    messages::{Entry, Place},
+    messages::{Place, RecordOrGap},
     record::Record,
 };
 
@@ -29,7 +29,7 @@ pub struct Batches {
     pub aborted: Vec<Aborted>,
 }
 
-/// An [`Entry`] before it is converted to text.
+/// An [`RecordOrGap`] before it is converted to text.
 #[derive(Debug)]
 pub struct Item {
     /// Where it is.
@@ -39,7 +39,7 @@ pub struct Item {
     pub fields: Result<Bytes, String>,
 }
 
-impl From<Item> for Entry {
+impl From<Item> for RecordOrGap {
     fn from(item: Item) -> Self {
         Self {
             place: item.place,

@@ -25,7 +25,7 @@ pub struct InvalidCursor;
 
 /// What a search has done so far.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Progress {
+pub struct SearchProgress {
     /// Bytes that were searched, counted after decompression.
     pub bytes: u64,
     /// Records that were searched.
@@ -44,7 +44,7 @@ pub struct Progress {
     pub spent_ms: u64,
 }
 
-impl Progress {
+impl SearchProgress {
     fn numbers(&mut self) -> [&mut u64; 8] {
         [
             &mut self.bytes,
@@ -76,7 +76,7 @@ pub struct Cursor {
     start: Start,
     offsets: Vec<Option<i64>>,
     /// All zeros unless the cursor belongs to a search.
-    pub progress: Progress,
+    pub progress: SearchProgress,
 }
 
 impl Cursor {
@@ -88,7 +88,7 @@ impl Cursor {
             first,
             start,
             offsets: vec![None; count],
-            progress: Progress::default(),
+            progress: SearchProgress::default(),
         }
     }
 

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     batches::Item,
-    messages::{Entry, Question},
-    record::{self, Match, Part},
+    messages::{Question, RecordOrGap},
+    record::{self, Match, RecordField},
 };
 
 /// Most bytes of the JSON of one key or value. All of it is searched, but only its start is shown.
@@ -106,10 +106,10 @@ impl Decoded {
             .sum()
     }
 
-    fn set(&mut self, part: Part, decoded: DecodedPart) {
+    fn set(&mut self, part: RecordField, decoded: DecodedPart) {
         match part {
-            Part::Key => self.key_decoded = Some(decoded),
-            Part::Value | Part::Header => self.value_decoded = Some(decoded),
+            RecordField::Key => self.key_decoded = Some(decoded),
+            RecordField::Value | RecordField::Header => self.value_decoded = Some(decoded),
         }
     }
 }
@@ -120,7 +120,7 @@ pub(crate) type DecodedAt = (u32, i64, Decoded);
 /// An entry with its decoded parts, if it has any.
 #[derive(Debug)]
 pub(super) struct DecodedEntry {
-    pub(super) entry: Entry,
+    pub(super) entry: RecordOrGap,
     pub(super) decoded: Option<Box<Decoded>>,
 }
 
@@ -138,7 +138,7 @@ impl DecodedEntry {
     }
 
     /// The entry, after its decoded parts have gone to `all`.
-    pub(super) fn split(self, all: &mut Vec<DecodedAt>) -> Entry {
+    pub(super) fn split(self, all: &mut Vec<DecodedAt>) -> RecordOrGap {
         let place = self.entry.place;
         all.extend(
             self.decoded
@@ -192,7 +192,8 @@ impl Decoding {
     ) -> Self {
         Self {
             types,
-            subjects: [millrace_values::Part::Value, millrace_values::Part::Key].map(|part| Subject::of(topic, part)),
+            subjects: [millrace_values::KeyOrValue::Value, millrace_values::KeyOrValue::Key]
+                .map(|part| Subject::of(topic, part)),
             has_registry,
             may_read_layouts,
             deadline,
@@ -210,21 +211,24 @@ impl Decoding {
     }
 
     /// The parts of a record that name a type. Without a registry, a schema id names none.
-    pub(super) fn framed<'a>(&self, fields: &'a [u8]) -> impl Iterator<Item = (Part, Framed<'a>)> {
+    pub(super) fn framed<'a>(&self, fields: &'a [u8]) -> impl Iterator<Item = (RecordField, Framed<'a>)> {
         let (key, value, headers) = record::split(fields);
-        let key = key.and_then(|key| Framed::of(millrace_values::Part::Key, key, headers.clone()));
-        let value = value.and_then(|value| Framed::of(millrace_values::Part::Value, value, headers));
-        let parts = [key.map(|key| (Part::Key, key)), value.map(|value| (Part::Value, value))];
+        let key = key.and_then(|key| Framed::of(millrace_values::KeyOrValue::Key, key, headers.clone()));
+        let value = value.and_then(|value| Framed::of(millrace_values::KeyOrValue::Value, value, headers));
+        let parts = [
+            key.map(|key| (RecordField::Key, key)),
+            value.map(|value| (RecordField::Value, value)),
+        ];
         (parts.into_iter().flatten())
             .filter(|(_, framed)| self.has_registry || matches!(framed.id(), TypeId::Layout(_)))
     }
 
     /// `None` if the type is missing.
-    fn decoder(&self, part: Part, id: TypeId) -> Option<Loaded> {
+    fn decoder(&self, part: RecordField, id: TypeId) -> Option<Loaded> {
         if matches!(id, TypeId::Layout(_)) && !self.may_read_layouts {
             return Some(Err(format!("an ACL must allow you to read the topic {TOPIC}").into()));
         }
-        let index = usize::from(matches!(part, Part::Key));
+        let index = usize::from(matches!(part, RecordField::Key));
         let subject = matches!(id, TypeId::Schema(_)).then_some(&self.subjects[index]);
         let loaded = self.types.cache(id).get(subject, id, Instant::now);
         if loaded.is_none() {
@@ -252,7 +256,7 @@ impl Decoding {
         decoded
     }
 
-    fn shown(&self, part: Part, framed: &Framed<'_>) -> Result<DecodedPart, String> {
+    fn shown(&self, part: RecordField, framed: &Framed<'_>) -> Result<DecodedPart, String> {
         let decoder = self
             .decoder(part, framed.id())
             .ok_or("it is still being looked up; try again in a moment")?;
@@ -266,7 +270,7 @@ impl Decoding {
     /// Looks for a text in the JSON of a record's parts. `json` is a buffer.
     pub(super) fn search<'a>(
         &self,
-        parts: impl Iterator<Item = (Part, Framed<'a>)>,
+        parts: impl Iterator<Item = (RecordField, Framed<'a>)>,
         finder: &Finder<'_>,
         json: &mut Vec<u8>,
     ) -> Searched {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     batches::{Item, Sink},
     decoding::{DecodedAt, DecodedEntry, Decoding},
-    messages::{Entry, Place, Span},
+    messages::{Place, RecordOrGap, Span},
 };
 
 /// Most bytes of the entries of a page, unless it has only one.
@@ -107,7 +107,7 @@ impl Merge {
 
     /// Offers the next entry of a partition in the page's direction. `entry` is called only if the
     /// page wants it. Returns false if it wants no more of the partition.
-    pub fn offer(&mut self, place: Place, entry: impl FnOnce() -> Entry) -> bool {
+    pub fn offer(&mut self, place: Place, entry: impl FnOnce() -> RecordOrGap) -> bool {
         self.offer_decoded(place, || DecodedEntry {
             entry: entry(),
             decoded: None,
@@ -174,12 +174,12 @@ impl Merge {
 
     /// The entries, in the page's direction.
     #[must_use]
-    pub fn into_entries(self) -> Vec<Entry> {
+    pub fn into_entries(self) -> Vec<RecordOrGap> {
         self.into_entries_and(&mut Vec::new())
     }
 
     /// As [`into_entries`](Self::into_entries), and adds their decoded parts to `decoded`.
-    pub(crate) fn into_entries_and(self, decoded: &mut Vec<DecodedAt>) -> Vec<Entry> {
+    pub(crate) fn into_entries_and(self, decoded: &mut Vec<DecodedAt>) -> Vec<RecordOrGap> {
         self.entries.into_values().map(|entry| entry.split(decoded)).collect()
     }
 }
@@ -220,7 +220,7 @@ mod tests {
                         timestamp,
                     };
                     let content = Err(" ".repeat(size));
-                    own.offer(place, || Entry { place, content })
+                    own.offer(place, || RecordOrGap { place, content })
                 });
             }
             led.for_each(|partition| positions[partition] = own.resume(partition as u32, positions[partition]));

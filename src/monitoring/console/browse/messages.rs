@@ -16,7 +16,7 @@ pub(crate) const RECORDS_MAX: usize = 200;
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
 pub struct Question {
     /// The user who requests the records.
-    pub reader: Reader,
+    pub reader: ReadingUser,
     /// The topic's id.
     pub topic: [u8; 16],
     /// Whether records of open and aborted transactions are left out.
@@ -31,7 +31,7 @@ pub struct Question {
 
 /// A user of the console.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub struct Reader {
+pub struct ReadingUser {
     /// `None` if they have not logged in.
     pub user: Option<String>,
     /// Their address.
@@ -62,7 +62,7 @@ pub enum Task {
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug, Default)]
 pub struct Answer {
     /// Those of one partition are in the order in which they were read.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<RecordOrGap>,
     /// The first rank for which there was no room.
     pub cutoff: Option<Rank>,
     /// The partitions whose offsets are known.
@@ -120,14 +120,14 @@ pub struct Walk {
 
 /// A record, or offsets whose records cannot be read.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
-pub struct Entry {
+pub struct RecordOrGap {
     /// Where it is.
     pub place: Place,
     /// The record, or why there is none.
     pub content: Result<Record, String>,
 }
 
-impl Entry {
+impl RecordOrGap {
     /// About the bytes that it takes in memory.
     #[must_use]
     pub(crate) fn weight(&self) -> usize {
@@ -135,7 +135,7 @@ impl Entry {
     }
 }
 
-/// The place of an [`Entry`].
+/// The place of an [`RecordOrGap`].
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Place {
     /// Its partition.

@@ -15,7 +15,7 @@ use super::{
 /// What is known of a record that may not be committed.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Outcome {
+pub(crate) enum CommitState {
     Aborted,
     /// Its transaction had not ended when it was read.
     Open,
@@ -29,7 +29,7 @@ pub(crate) enum Outcome {
 pub(crate) struct Run {
     pub(crate) partition: u32,
     pub(crate) offsets: Range<i64>,
-    pub(crate) outcome: Outcome,
+    pub(crate) outcome: CommitState,
 }
 
 /// The transactions that overlap some batches and are not committed.
@@ -72,20 +72,20 @@ impl Uncommitted {
     }
 
     /// `None` if the transactional batch at `offset` is committed.
-    fn outcome(&self, producer_id: i64, offset: i64) -> Option<Outcome> {
+    fn outcome(&self, producer_id: i64, offset: i64) -> Option<CommitState> {
         let aborts = |t: &Aborted| t.producer_id == producer_id && (t.first_offset.0..t.marker.0).contains(&offset);
         let holds = |t: &OpenTransaction| t.producer_id == producer_id && t.first_offset.0 <= offset;
         match &self.aborted {
-            Some(aborted) if aborted.iter().any(aborts) => Some(Outcome::Aborted),
-            _ if self.open.iter().any(holds) => Some(Outcome::Open),
+            Some(aborted) if aborted.iter().any(aborts) => Some(CommitState::Aborted),
+            _ if self.open.iter().any(holds) => Some(CommitState::Open),
             Some(_) => None,
-            None => Some(Outcome::Unknown),
+            None => Some(CommitState::Unknown),
         }
     }
 }
 
 /// Partition, offset and outcome of a record.
-pub(crate) type Mark = (u32, i64, Outcome);
+pub(crate) type Mark = (u32, i64, CommitState);
 
 /// The marks of the entries in `answer` that lie in one of `runs`.
 pub(crate) fn marks(answer: &Answer, runs: &[Run]) -> Vec<Mark> {
@@ -140,10 +140,10 @@ mod tests {
         let outcomes = |known: &Uncommitted, id| [9, 10, 21, 30].map(|offset| known.outcome(id, offset));
         assert_eq!(
             outcomes(&known, 1),
-            [None, Some(Outcome::Aborted), None, Some(Outcome::Open)]
+            [None, Some(CommitState::Aborted), None, Some(CommitState::Open)]
         );
         assert_eq!(outcomes(&known, 2), [None; 4]);
         known.aborted = None;
-        assert_eq!(outcomes(&known, 2), [Some(Outcome::Unknown); 4]);
+        assert_eq!(outcomes(&known, 2), [Some(CommitState::Unknown); 4]);
     }
 }

@@ -59,7 +59,7 @@ pub enum Format {
 pub struct Match {
     /// The field.
     #[serde(rename = "in")]
-    pub part: Part,
+    pub part: RecordField,
     /// Bytes of the field before the text.
     pub position: usize,
     /// The text and what surrounds it, which may be beyond what is shown of the field.
@@ -69,7 +69,7 @@ pub struct Match {
 /// A field of a record.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
 #[serde(rename_all = "lowercase")]
-pub enum Part {
+pub enum RecordField {
     /// The key.
     Key,
     /// The value.
@@ -205,12 +205,12 @@ pub(super) fn find(finder: &Finder<'_>, fields: &[u8]) -> Option<Match> {
     finder.find(fields)?;
     let look = |part, field: Option<&[u8]>| find_in(finder, part, field?);
     let mut fields = Fields(fields);
-    let found = look(Part::Key, fields.field()).or_else(|| look(Part::Value, fields.field()));
-    found.or_else(|| (0..fields.number()?.saturating_mul(2)).find_map(|_| look(Part::Header, fields.field())))
+    let found = look(RecordField::Key, fields.field()).or_else(|| look(RecordField::Value, fields.field()));
+    found.or_else(|| (0..fields.number()?.saturating_mul(2)).find_map(|_| look(RecordField::Header, fields.field())))
 }
 
 /// Looks for a text in one field.
-pub(super) fn find_in(finder: &Finder<'_>, part: Part, field: &[u8]) -> Option<Match> {
+pub(super) fn find_in(finder: &Finder<'_>, part: RecordField, field: &[u8]) -> Option<Match> {
     let position = finder.find(field)?;
     Some(Match {
         part,
@@ -267,10 +267,10 @@ mod tests {
     fn a_match_is_within_one_field() {
         let fields = encoded(b"ab", b"cd", &[(b"ef", b"gh"), (b"ij", b"kl")]);
         let found = |text: &str| find(&Finder::new(text), &fields).map(|found| (found.part, found.position));
-        assert_eq!(found("b"), Some((Part::Key, 1)));
-        assert_eq!(found("cd"), Some((Part::Value, 0)));
-        assert_eq!(found("ij"), Some((Part::Header, 0)));
-        assert_eq!(found("l"), Some((Part::Header, 1)));
+        assert_eq!(found("b"), Some((RecordField::Key, 1)));
+        assert_eq!(found("cd"), Some((RecordField::Value, 0)));
+        assert_eq!(found("ij"), Some((RecordField::Header, 0)));
+        assert_eq!(found("l"), Some((RecordField::Header, 1)));
         // The byte 4 is the length of the value.
         assert_eq!(found("b\u{4}c"), None);
     }

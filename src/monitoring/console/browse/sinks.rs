@@ -10,7 +10,7 @@ use super::{
     batches::{Item, Sink},
     decoding::{DecodedAt, DecodedEntry, Decoding, Searched, Undecoded},
     merge::{Direction, Merge, PAGE_BYTES, Rank},
-    messages::{Entry, Place},
+    messages::{Place, RecordOrGap},
     record::{self, Match},
 };
 
@@ -134,7 +134,7 @@ pub struct Matches {
     limit: usize,
     bytes: usize,
     /// In the order in which they were found.
-    pub entries: Vec<Entry>,
+    pub entries: Vec<RecordOrGap>,
     /// Records that were searched.
     pub records: u64,
     decoding: Option<Arc<Decoding>>,
@@ -213,7 +213,7 @@ impl Sink for Matches {
             }
             decoded = (self.decoding.as_deref()).and_then(|decoding| decoding.of_match(fields, is_in_json));
         }
-        let mut entry = Entry::from(item);
+        let mut entry = RecordOrGap::from(item);
         if let Ok(record) = &mut entry.content {
             record.found = found;
         }

@@ -14,7 +14,7 @@ use crate::console::{
     http::{
         list::{Key, List, Page},
         query::Query,
-        reply::{Failure, Reply, json},
+        reply::{Reply, RequestFailure, json},
     },
     nodes::Unanswered,
     replicas,
@@ -69,7 +69,7 @@ pub(in crate::console) async fn list(console: &Rc<Console>, viewer: &Viewer, mut
     let (view, image) = (&viewer.view, &viewer.view.image);
     if let Some(name) = &topic {
         viewer.require(Operation::Describe, ResourceType::Topic, name)?;
-        (image.topic(name)).ok_or_else(|| Failure::not_found(format!("there is no topic {name:?}")))?;
+        (image.topic(name)).ok_or_else(|| RequestFailure::not_found(format!("there is no topic {name:?}")))?;
     }
     let ask = async || Coordinated::ask(console, view, OFFSETS_TOPIC, Question::Groups).await;
     let (groups, ends) = zip(console.groups.get((), ask), replicas::high_watermarks(console, view)).await;

@@ -19,7 +19,7 @@ use crate::console::{
     http::{
         list::{Key, List, Page},
         query::Query,
-        reply::{Failure, Reply, json},
+        reply::{Reply, RequestFailure, json},
     },
     jobs,
     nodes::Unanswered,
@@ -35,7 +35,7 @@ const MEMBERS_DEFAULT: usize = 100;
 const MEMBERS_MAX: usize = 1_000;
 
 #[derive(Serialize)]
-struct Group<'a> {
+struct GroupPage<'a> {
     at_ms: i64,
     unanswered: Vec<&'a Unanswered>,
     warnings: Vec<String>,
@@ -89,7 +89,9 @@ pub(in crate::console) async fn describe(console: &Rc<Console>, viewer: &Viewer,
     let members_limit = query.parsed("members_limit")?.unwrap_or(MEMBERS_DEFAULT);
     query.finish()?;
     if members_limit > MEMBERS_MAX {
-        return Err(Failure::bad_request(format!("members_limit is at most {MEMBERS_MAX}")));
+        return Err(RequestFailure::bad_request(format!(
+            "members_limit is at most {MEMBERS_MAX}"
+        )));
     }
     viewer.require_login()?;
     viewer.require(Operation::Describe, ResourceType::Group, &id)?;
@@ -130,7 +132,7 @@ pub(in crate::console) async fn describe(console: &Rc<Console>, viewer: &Viewer,
             .flatten()
             .any(|text| list.matches(text))
     };
-    json(&Group {
+    json(&GroupPage {
         at_ms: answer.at_ms(),
         unanswered: lag::unanswered(&[], &ends),
         warnings: (details.is_none().then(|| hidden.to_owned()).into_iter())
@@ -155,7 +157,7 @@ pub(in crate::console) async fn describe(console: &Rc<Console>, viewer: &Viewer,
 }
 
 /// The partition of `__consumer_offsets` that has a group, and its leader.
-fn coordinator(viewer: &Viewer, id: &str) -> Result<(u32, NodeId), Failure> {
+fn coordinator(viewer: &Viewer, id: &str) -> Result<(u32, NodeId), RequestFailure> {
     let image = &viewer.view.image;
     let topic = image.topic(OFFSETS_TOPIC).ok_or_else(|| unknown(id))?;
     let partition = partition_of(id, topic.partitions.len());
@@ -170,12 +172,12 @@ fn coordinator(viewer: &Viewer, id: &str) -> Result<(u32, NodeId), Failure> {
     }
 }
 
-fn unknown(id: &str) -> Failure {
-    Failure::not_found(format!("there is no group {id:?}"))
+fn unknown(id: &str) -> RequestFailure {
+    RequestFailure::not_found(format!("there is no group {id:?}"))
 }
 
-fn without_coordinator(reason: &str) -> Failure {
-    Failure::unavailable(format!("the group's coordinator is not available: {reason}"))
+fn without_coordinator(reason: &str) -> RequestFailure {
+    RequestFailure::unavailable(format!("the group's coordinator is not available: {reason}"))
 }
 
 /// Sorted by topic and partition.

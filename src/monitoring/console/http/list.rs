@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use serde::Serialize;
 
-use super::{query::Query, reply::Failure};
+use super::{query::Query, reply::RequestFailure};
 
 const LIMIT_DEFAULT: usize = 100;
 /// Rows of one page.
@@ -87,13 +87,13 @@ impl<T> Page<T> {
 
 impl List {
     /// Takes a list's parameters from a query. The first of `columns` is the default for `sort`.
-    pub(in crate::console) fn read(query: &mut Query, columns: &[&'static str]) -> Result<Self, Failure> {
+    pub(in crate::console) fn read(query: &mut Query, columns: &[&'static str]) -> Result<Self, RequestFailure> {
         let filter = query.text("filter").unwrap_or_default().to_lowercase();
         let sort = match query.text("sort").unwrap_or_default().as_str() {
             "" => columns[0],
             wanted => *columns.iter().find(|column| **column == wanted).ok_or_else(|| {
                 let columns = columns.join(", ");
-                Failure::bad_request(format!(
+                RequestFailure::bad_request(format!(
                     "this list cannot be sorted by {wanted:?}: use one of {columns}"
                 ))
             })?,
@@ -101,12 +101,16 @@ impl List {
         let is_descending = match query.text("order").unwrap_or_default().as_str() {
             "" | "asc" => false,
             "desc" => true,
-            other => return Err(Failure::bad_request(format!("order is asc or desc, not {other:?}"))),
+            other => {
+                return Err(RequestFailure::bad_request(format!(
+                    "order is asc or desc, not {other:?}"
+                )));
+            }
         };
         let offset = query.parsed("offset")?.unwrap_or(0);
         let limit = query.parsed("limit")?.unwrap_or(LIMIT_DEFAULT);
         if limit > LIMIT_MAX {
-            return Err(Failure::bad_request(format!(
+            return Err(RequestFailure::bad_request(format!(
                 "limit is at most {LIMIT_MAX}: ask for further rows with offset"
             )));
         }

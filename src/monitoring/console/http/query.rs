@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, str::FromStr};
 
 use percent_encoding::percent_decode_str;
 
-use super::reply::Failure;
+use super::reply::RequestFailure;
 
 /// Parameters that a route has not read yet, decoded.
 #[derive(Debug)]
@@ -14,10 +14,10 @@ pub(in crate::console) struct Query {
     known: Vec<&'static str>,
 }
 
-fn decode(encoded: &str) -> Result<String, Failure> {
+fn decode(encoded: &str) -> Result<String, RequestFailure> {
     match percent_decode_str(&encoded.replace('+', " ")).decode_utf8() {
         Ok(decoded) => Ok(decoded.into_owned()),
-        Err(_) => Err(Failure::bad_request(format!(
+        Err(_) => Err(RequestFailure::bad_request(format!(
             "{encoded:?} is not percent-encoded UTF-8"
         ))),
     }
@@ -25,12 +25,14 @@ fn decode(encoded: &str) -> Result<String, Failure> {
 
 impl Query {
     /// Reads what follows the `?` of a URL, as browsers encode forms.
-    pub(in crate::console) fn parse(query: &str) -> Result<Self, Failure> {
+    pub(in crate::console) fn parse(query: &str) -> Result<Self, RequestFailure> {
         let mut unread = BTreeMap::new();
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             if unread.insert(decode(name)?, decode(value)?).is_some() {
-                return Err(Failure::bad_request(format!("the parameter {name:?} is given twice")));
+                return Err(RequestFailure::bad_request(format!(
+                    "the parameter {name:?} is given twice"
+                )));
             }
         }
         let known = Vec::new();
@@ -42,13 +44,13 @@ impl Query {
         self.unread.remove(name)
     }
 
-    pub(in crate::console) fn required(&mut self, name: &'static str) -> Result<String, Failure> {
-        (self.text(name)).ok_or_else(|| Failure::bad_request(format!("the parameter {name} is missing")))
+    pub(in crate::console) fn required(&mut self, name: &'static str) -> Result<String, RequestFailure> {
+        (self.text(name)).ok_or_else(|| RequestFailure::bad_request(format!("the parameter {name} is missing")))
     }
 
-    pub(in crate::console) fn parsed<T: FromStr>(&mut self, name: &'static str) -> Result<Option<T>, Failure> {
+    pub(in crate::console) fn parsed<T: FromStr>(&mut self, name: &'static str) -> Result<Option<T>, RequestFailure> {
         let parse = |text: String| {
-            (text.parse()).map_err(|_| Failure::bad_request(format!("{text:?} is not a valid value for {name}")))
+            (text.parse()).map_err(|_| RequestFailure::bad_request(format!("{text:?} is not a valid value for {name}")))
         };
         self.text(name).map(parse).transpose()
     }
@@ -58,19 +60,21 @@ impl Query {
         &mut self,
         name: &'static str,
         choices: &[&'static str],
-    ) -> Result<Option<&'static str>, Failure> {
+    ) -> Result<Option<&'static str>, RequestFailure> {
         let choose = |text: String| {
             let chosen = choices
                 .iter()
                 .copied()
                 .find(|choice| choice.eq_ignore_ascii_case(&text));
-            chosen.ok_or_else(|| Failure::bad_request(format!("{name} is one of {}, not {text:?}", choices.join(", "))))
+            chosen.ok_or_else(|| {
+                RequestFailure::bad_request(format!("{name} is one of {}, not {text:?}", choices.join(", ")))
+            })
         };
         self.text(name).filter(|text| !text.is_empty()).map(choose).transpose()
     }
 
     /// Fails if a parameter was not read.
-    pub(in crate::console) fn finish(self) -> Result<(), Failure> {
+    pub(in crate::console) fn finish(self) -> Result<(), RequestFailure> {
         let Some(name) = self.unread.keys().next() else {
             return Ok(());
         };
@@ -78,7 +82,7 @@ impl Query {
             true => "none".to_owned(),
             false => self.known.join(", "),
         };
-        Err(Failure::bad_request(format!(
+        Err(RequestFailure::bad_request(format!(
             "there is no parameter {name:?}: this route takes {known}"
         )))
     }

@@ -10,18 +10,18 @@ use thiserror::Error;
 use crate::monitor::Unavailable;
 
 /// JSON, or why there is none.
-pub(in crate::console) type Reply = Result<Bytes, Failure>;
+pub(in crate::console) type Reply = Result<Bytes, RequestFailure>;
 
 /// Why a request has no result.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 #[error("{message}")]
-pub(crate) struct Failure {
+pub(crate) struct RequestFailure {
     pub status: StatusCode,
     /// A sentence for the viewer.
     pub message: String,
 }
 
-impl Failure {
+impl RequestFailure {
     pub(in crate::console) fn new(status: StatusCode, message: impl Display) -> Self {
         let message = message.to_string();
         Self { status, message }
@@ -44,13 +44,14 @@ impl Failure {
     }
 }
 
-impl From<Unavailable> for Failure {
+impl From<Unavailable> for RequestFailure {
     fn from(reason: Unavailable) -> Self {
         Self::unavailable(reason)
     }
 }
 
 pub(in crate::console) fn json(value: &impl Serialize) -> Reply {
-    let written = serde_json::to_vec(value).map_err(|error| Failure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
+    let written =
+        serde_json::to_vec(value).map_err(|error| RequestFailure::new(StatusCode::INTERNAL_SERVER_ERROR, error))?;
     Ok(written.into())
 }

@@ -35,13 +35,13 @@ use crate::console::{
         batches::Sink,
         decoding::{Decode, Decoding, DecodingQuestion, Missing},
         merge::{Direction, Merge, PAGE_BYTES},
-        messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Span, Task, Walk},
+        messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, ReadingUser, Span, Task, Walk},
         outcomes::{self, MarkedAnswer},
         partitions::{self, Led, Outline},
         sinks::{Described, Matches, Newest},
     },
     context::Console,
-    http::reply::{Failure, Reply, json},
+    http::reply::{Reply, RequestFailure, json},
     nodes,
     viewer::serves_stranger,
 };
@@ -74,7 +74,9 @@ impl Wanted {
 pub(in crate::console) async fn respond(console: &Rc<Console>, question: Bytes) -> Reply {
     let DecodingQuestion { question, decode } = nodes::question(&question)?;
     if question.partitions.len() > PARTITIONS_MAX || question.limit > RECORDS_MAX {
-        return Err(Failure::bad_request("too many partitions or records were asked for"));
+        return Err(RequestFailure::bad_request(
+            "too many partitions or records were asked for",
+        ));
     }
     let arrived = Instant::now();
     loop {
@@ -93,13 +95,13 @@ async fn pass(
     question: &Question,
     decode: Option<&Decode>,
     arrived: Instant,
-) -> Result<(Bytes, Vec<Missing>), Failure> {
+) -> Result<(Bytes, Vec<Missing>), RequestFailure> {
     let _turn = console.readers.questions.acquire(1).await;
     // A page, and the entries that wait to be offered to it.
     let _memory = console.reserve(2 * PAGE_BYTES as u64).await?;
     let view = console.view().await?;
     let topic = view.image.topic_by_id(&Uuid::from_bytes(question.topic));
-    let topic = topic.ok_or_else(|| Failure::not_found("it does not know the topic yet, or any longer"))?;
+    let topic = topic.ok_or_else(|| RequestFailure::not_found("it does not know the topic yet, or any longer"))?;
     admit(console, &view, &question.reader, &topic.name).await?;
     let mut marked = MarkedAnswer::default();
     let wanted = outline(console, &view, topic, question, &mut marked.answer).await;
@@ -139,12 +141,12 @@ async fn pass(
 
 /// Checks access again for a viewer of another node's console. Listeners, the authorizer and super
 /// users are settings of each node, and a client would have to pass this node's.
-async fn admit(console: &Rc<Console>, view: &View, reader: &Reader, topic: &str) -> Result<(), Failure> {
+async fn admit(console: &Rc<Console>, view: &View, reader: &ReadingUser, topic: &str) -> Result<(), RequestFailure> {
     if NodeId(reader.node) == view.me {
         return Ok(());
     }
     if reader.user.is_none() && !serves_stranger(console, view, NodeId(reader.node), reader.host) {
-        return Err(Failure::forbidden("its clients must log in, and so must you"));
+        return Err(RequestFailure::forbidden("its clients must log in, and so must you"));
     }
     let (reader, topic) = (reader.clone(), topic.to_owned());
     let judge = move |service: Rc<Service>| async move {
@@ -153,7 +155,7 @@ async fn admit(console: &Rc<Console>, view: &View, reader: &Reader, topic: &str)
     };
     match console.on_shard_within(0, READ_PATIENCE, judge).await? {
         true => Ok(()),
-        false => Err(Failure::forbidden("an ACL must allow you to read this topic")),
+        false => Err(RequestFailure::forbidden("an ACL must allow you to read this topic")),
     }
 }
 

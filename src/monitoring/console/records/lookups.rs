@@ -14,7 +14,7 @@ use millrace_values::{Decoder, TypeId};
 
 use super::selection::{Asked, Selection};
 use crate::console::{
-    browse::{decoding::Missing, messages::Reader},
+    browse::{decoding::Missing, messages::ReadingUser},
     context::Console,
     viewer::{Viewer, Visitor},
 };
@@ -26,7 +26,7 @@ const PENDING_MAX: usize = 64;
 const POLL: Duration = Duration::from_millis(5);
 
 /// Starts the lookups of `missing`, and waits for them until `deadline`. Returns whether any has ended.
-pub(super) async fn load(console: &Rc<Console>, reader: &Reader, missing: &[Missing], deadline: Instant) -> bool {
+pub(super) async fn load(console: &Rc<Console>, reader: &ReadingUser, missing: &[Missing], deadline: Instant) -> bool {
     let pending = &console.lookups.pending;
     let mut awaited = Vec::new();
     for wanted in missing {
@@ -47,7 +47,7 @@ pub(super) async fn load(console: &Rc<Console>, reader: &Reader, missing: &[Miss
     left() < awaited.len()
 }
 
-async fn look_up(console: Rc<Console>, reader: Reader, wanted: Missing) {
+async fn look_up(console: Rc<Console>, reader: ReadingUser, wanted: Missing) {
     let (lookups, subject, id) = (&console.lookups, wanted.0.as_ref(), wanted.1);
     let _turn = match id {
         TypeId::Schema(_) => lookups.schema_turn.acquire(1).await,
@@ -73,7 +73,7 @@ async fn look_up(console: Rc<Console>, reader: Reader, wanted: Missing) {
 }
 
 /// A reader whom this node has admitted, for its ACLs.
-pub(super) fn viewer(console: &Console, reader: &Reader, view: Arc<View>) -> Viewer {
+pub(super) fn viewer(console: &Console, reader: &ReadingUser, view: Arc<View>) -> Viewer {
     let visitor = Visitor {
         user: reader.user.clone(),
         host: reader.host,
@@ -83,7 +83,7 @@ pub(super) fn viewer(console: &Console, reader: &Reader, view: Arc<View>) -> Vie
 }
 
 /// Reads a description with the rights of the reader who first needs it.
-async fn description(console: &Rc<Console>, reader: Reader, id: LayoutId) -> Result<Decoder, String> {
+async fn description(console: &Rc<Console>, reader: ReadingUser, id: LayoutId) -> Result<Decoder, String> {
     let viewer = viewer(
         console,
         &reader,

@@ -12,10 +12,10 @@ use crate::console::{
     browse::{
         Start,
         messages::{Bounds, RECORDS_MAX, Task},
-        outcomes::Outcome,
+        outcomes::CommitState,
     },
     context::Console,
-    http::reply::{Failure, Reply, json},
+    http::reply::{Reply, RequestFailure, json},
     viewer::Viewer,
 };
 
@@ -71,7 +71,7 @@ struct ShownRecord {
     offset: i64,
     timestamp: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    transaction: Option<Outcome>,
+    transaction: Option<CommitState>,
     key: Option<String>,
     value: Option<String>,
     headers: Vec<(String, Option<String>)>,
@@ -81,20 +81,20 @@ struct ShownRecord {
 
 /// Scripts rely on this route's status for any unreadable partition, and on Kafka's error name for
 /// an unknown one.
-fn conflict(failure: Failure) -> Failure {
+fn conflict(failure: RequestFailure) -> RequestFailure {
     match failure.status {
         StatusCode::NOT_FOUND => {
             let message = format!("{} (UnknownTopicOrPartition)", failure.message);
-            Failure::new(StatusCode::CONFLICT, message)
+            RequestFailure::new(StatusCode::CONFLICT, message)
         }
-        StatusCode::FORBIDDEN => Failure::new(StatusCode::CONFLICT, failure.message),
+        StatusCode::FORBIDDEN => RequestFailure::new(StatusCode::CONFLICT, failure.message),
         _ => failure,
     }
 }
 
 pub(in crate::console) async fn read(console: &Rc<Console>, viewer: &Viewer, query: &str) -> Reply {
     viewer.require_login()?;
-    let (asked, start) = wanted(query).map_err(Failure::bad_request)?;
+    let (asked, start) = wanted(query).map_err(RequestFailure::bad_request)?;
     let selection = Selection::new(console, viewer, &asked).await.map_err(conflict)?;
     let cursor = selection.cursor(&Origin::Start(start))?;
     let Answers {
@@ -110,7 +110,7 @@ pub(in crate::console) async fn read(console: &Rc<Console>, viewer: &Viewer, que
     // After a problem further on, the request that begins there reports it.
     let Some((bounds, walk)) = walked.filter(|(_, walk)| problem.is_none() || walk.reached > walk.start) else {
         let message = problem.unwrap_or_else(|| "the leader's answer lacks the partition".to_owned());
-        return Err(Failure::new(StatusCode::CONFLICT, message));
+        return Err(RequestFailure::new(StatusCode::CONFLICT, message));
     };
     let mut shown = Shown {
         bounds,

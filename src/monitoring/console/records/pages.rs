@@ -17,7 +17,7 @@ use crate::console::{
     context::Console,
     http::{
         query::Query,
-        reply::{Failure, Reply, json},
+        reply::{Reply, RequestFailure, json},
     },
     viewer::Viewer,
 };
@@ -27,7 +27,7 @@ struct Page {
     #[serde(flatten)]
     shown: Shown,
     problems: Vec<Problem>,
-    partitions: Vec<Partition>,
+    partitions: Vec<PartitionBounds>,
     /// The cursor just before the records.
     older: String,
     has_older: bool,
@@ -39,20 +39,20 @@ struct Page {
 }
 
 #[derive(Serialize)]
-struct Partition {
+struct PartitionBounds {
     partition: u32,
     #[serde(flatten)]
     bounds: Bounds,
 }
 
-fn origin(query: &mut Query) -> Result<(Task, Origin), Failure> {
+fn origin(query: &mut Query) -> Result<(Task, Origin), RequestFailure> {
     let newest = || (Task::Backward, Origin::Start(Start::Last(0)));
     let forward = |start| (Task::Forward, Origin::Start(start));
     let from = match query.text("from").as_deref() {
         None => None,
         Some("newest") => Some(newest()),
         Some("oldest") => Some(forward(Start::Offset(0))),
-        Some(_) => return Err(Failure::bad_request("from must be newest or oldest")),
+        Some(_) => return Err(RequestFailure::bad_request("from must be newest or oldest")),
     };
     let given = [
         from,
@@ -124,7 +124,7 @@ pub(in crate::console) async fn browse(console: &Rc<Console>, viewer: &Viewer, m
         has_older |= offsets.start > span.bounds.log_start;
         has_newer |= offsets.end < end;
     }
-    let partitions = spans.iter().map(|span| Partition {
+    let partitions = spans.iter().map(|span| PartitionBounds {
         partition: span.partition,
         bounds: span.bounds,
     });

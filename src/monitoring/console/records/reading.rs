@@ -21,7 +21,7 @@ use crate::console::{
         sinks::Before,
     },
     context::Console,
-    http::reply::Failure,
+    http::reply::RequestFailure,
     readers::{Pace, Worker},
 };
 
@@ -70,8 +70,8 @@ impl From<BrokerError> for Halt {
     }
 }
 
-impl From<Failure> for Halt {
-    fn from(failure: Failure) -> Self {
+impl From<RequestFailure> for Halt {
+    fn from(failure: RequestFailure) -> Self {
         Self::Failed(failure.message)
     }
 }
@@ -103,9 +103,9 @@ pub(super) struct Reading<'a> {
 
 impl<'a> Reading<'a> {
     /// The time for reads begins now.
-    pub(super) fn new(console: &'a Rc<Console>, question: &Question, arrived: Instant) -> Result<Self, Failure> {
+    pub(super) fn new(console: &'a Rc<Console>, question: &Question, arrived: Instant) -> Result<Self, RequestFailure> {
         let readers = &console.readers;
-        let failed = |error| Failure::unavailable(format!("no thread to read records can be started: {error}"));
+        let failed = |error| RequestFailure::unavailable(format!("no thread to read records can be started: {error}"));
         let worker = readers.worker().map_err(failed)?;
         let (pace, time, bytes_max) = match question.task {
             Task::Search { bytes_max, .. } => (&readers.searches, STEP_TIME, bytes_max),

@@ -14,11 +14,11 @@ use super::{
     shown::{Problem, Shown},
 };
 use crate::console::{
-    browse::{Start, cursor::Progress, decoding::Undecoded, messages::Task},
+    browse::{Start, cursor::SearchProgress, decoding::Undecoded, messages::Task},
     context::Console,
     http::{
         query::Query,
-        reply::{Failure, Reply, json},
+        reply::{Reply, RequestFailure, json},
     },
     viewer::Viewer,
 };
@@ -33,7 +33,7 @@ const SEARCH_BYTES: u64 = 2 << 30;
 const SEARCH_TIME: Duration = Duration::from_secs(60);
 
 #[derive(Serialize)]
-struct Step {
+struct SearchPage {
     #[serde(flatten)]
     shown: Shown,
     problems: Vec<Problem>,
@@ -41,7 +41,7 @@ struct Step {
     #[serde(skip_serializing_if = "Option::is_none")]
     undecoded: Option<Undecoded>,
     progress: Totals,
-    state: State,
+    state: SearchState,
     message: Option<String>,
     cursor: String,
 }
@@ -60,7 +60,7 @@ struct Totals {
 
 #[derive(Serialize, Clone, Copy, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
-enum State {
+enum SearchState {
     Running,
     Done,
     /// The search has reached its limit of bytes or time.
@@ -69,13 +69,13 @@ enum State {
     Incomplete,
 }
 
-fn origin(query: &mut Query) -> Result<Origin, Failure> {
+fn origin(query: &mut Query) -> Result<Origin, RequestFailure> {
     let oldest = || Origin::Start(Start::Offset(0));
     let from = match query.text("from").as_deref() {
         None => None,
         Some("oldest") => Some(oldest()),
         Some(_) => {
-            return Err(Failure::bad_request(
+            return Err(RequestFailure::bad_request(
                 "a search runs forward: from must be oldest, or give last=N",
             ));
         }
@@ -94,10 +94,11 @@ pub(in crate::console) async fn search(console: &Rc<Console>, viewer: &Viewer, m
     let asked = Asked::read(&mut query)?;
     let origin = origin(&mut query)?;
     let text = (query.text("text")).filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len()));
-    let text = text.ok_or_else(|| Failure::bad_request(format!("text must have 1 to {TEXT_BYTES_MAX} bytes")))?;
+    let text =
+        text.ok_or_else(|| RequestFailure::bad_request(format!("text must have 1 to {TEXT_BYTES_MAX} bytes")))?;
     let bound = query.parsed("max_bytes")?.unwrap_or(SEARCH_BYTES);
     if !(1..=SEARCH_BYTES).contains(&bound) {
-        return Err(Failure::bad_request(format!(
+        return Err(RequestFailure::bad_request(format!(
             "max_bytes must be from 1 to {SEARCH_BYTES}"
         )));
     }
@@ -141,42 +142,42 @@ pub(in crate::console) async fn search(console: &Rc<Console>, viewer: &Viewer, m
             offsets_left = offsets_left.saturating_add(left);
             can_go_on |= left > 0 && !stuck.contains(&span.partition);
         }
-        cursor.progress.add(Progress {
+        cursor.progress.add(SearchProgress {
             bytes: answer.bytes,
             spent_bytes: answer.bytes,
             records: answer.records,
             offsets,
-            ..Progress::default()
+            ..SearchProgress::default()
         });
         entries.extend(answer.entries);
     }
     entries.sort_by_key(|entry| (entry.place.timestamp, entry.place.partition));
     let mut shown = Shown::new(entries, &outcomes, decoded);
     let progress = &mut cursor.progress;
-    progress.add(Progress {
+    progress.add(SearchProgress {
         matches: shown.records.len() as u64,
         unreadable_batches: shown.unreadable.len() as u64,
         spent_ms: began.elapsed().as_millis() as u64,
-        ..Progress::default()
+        ..SearchProgress::default()
     });
     for (partition, offsets) in deleted {
         let count = offsets.end.abs_diff(offsets.start);
-        progress.add(Progress {
+        progress.add(SearchProgress {
             offsets: count,
             deleted_offsets: count,
-            ..Progress::default()
+            ..SearchProgress::default()
         });
         shown.note_deleted(partition, offsets);
     }
 
     let is_spent = progress.spent_bytes >= bound || Duration::from_millis(progress.spent_ms) >= SEARCH_TIME;
     let state = match can_go_on {
-        true if is_spent => State::Bounded,
-        true => State::Running,
-        false if stuck.is_empty() => State::Done,
-        false => State::Incomplete,
+        true if is_spent => SearchState::Bounded,
+        true => SearchState::Running,
+        false if stuck.is_empty() => SearchState::Done,
+        false => SearchState::Incomplete,
     };
-    if state != State::Running {
+    if state != SearchState::Running {
         (progress.spent_bytes, progress.spent_ms) = (0, 0);
     }
     let totals = Totals {
@@ -188,7 +189,7 @@ pub(in crate::console) async fn search(console: &Rc<Console>, viewer: &Viewer, m
         offsets_done: progress.offsets,
         offsets_left,
     };
-    json(&Step {
+    json(&SearchPage {
         shown,
         problems,
         undecoded,
@@ -200,20 +201,20 @@ pub(in crate::console) async fn search(console: &Rc<Console>, viewer: &Viewer, m
 }
 
 /// What a search that has stopped says.
-fn message(state: State, totals: &Totals, partitions_stuck: u64) -> Option<String> {
+fn message(state: SearchState, totals: &Totals, partitions_stuck: u64) -> Option<String> {
     let counted = |count, one: &str, several: &str| match count {
         0 => format!("no {one}"),
         1 => format!("1 {one}"),
         _ => format!("{} {several}", HumanCount(count)),
     };
     let ending = match state {
-        State::Running => return None,
-        State::Done => "The search has reached the end.".to_owned(),
-        State::Bounded => format!(
+        SearchState::Running => return None,
+        SearchState::Done => "The search has reached the end.".to_owned(),
+        SearchState::Bounded => format!(
             "The search stopped at its bound, with {} left: continue it, or start from a later time.",
             counted(totals.offsets_left, "offset", "offsets")
         ),
-        State::Incomplete => format!(
+        SearchState::Incomplete => format!(
             "{} could not be searched to the end: continue the search when that is fixed.",
             counted(partitions_stuck, "partition", "partitions")
         ),

@@ -25,13 +25,13 @@ use crate::console::{
         Start,
         cursor::Cursor,
         decoding::{Decode, DecodingQuestion, Undecoded},
-        messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, Reader, Task},
-        outcomes::{MarkedAnswer, Outcome},
+        messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, ReadingUser, Task},
+        outcomes::{CommitState, MarkedAnswer},
     },
     context::Console,
     http::{
         query::Query,
-        reply::{Failure, json},
+        reply::{RequestFailure, json},
     },
     viewer::Viewer,
 };
@@ -52,22 +52,24 @@ pub(super) struct Asked {
 
 impl Asked {
     /// Takes `topic`, `partition`, `isolation` and `limit` out of a query.
-    pub(super) fn read(query: &mut Query) -> Result<Self, Failure> {
+    pub(super) fn read(query: &mut Query) -> Result<Self, RequestFailure> {
         let topic = query.required("topic")?;
         let partitions = query.text("partition").map(|text| {
             let (first, last) = text.split_once('-').unwrap_or((&text, &text));
             match (first.parse::<u32>(), last.parse::<u32>()) {
                 (Ok(first), Ok(last)) if first <= last => Ok(i64::from(first)..i64::from(last) + 1),
-                _ => Err(Failure::bad_request(
+                _ => Err(RequestFailure::bad_request(
                     "partition must be a number, or a range such as 0-99",
                 )),
             }
         });
         let isolation = query.text("isolation").map(|text| text.parse()).transpose();
-        let isolation = isolation.map_err(|error| Failure::bad_request(format!("for isolation, {error}")))?;
+        let isolation = isolation.map_err(|error| RequestFailure::bad_request(format!("for isolation, {error}")))?;
         let limit = query.parsed("limit")?.unwrap_or(RECORDS_DEFAULT);
         if !(1..=RECORDS_MAX).contains(&limit) {
-            return Err(Failure::bad_request(format!("limit must be from 1 to {RECORDS_MAX}")));
+            return Err(RequestFailure::bad_request(format!(
+                "limit must be from 1 to {RECORDS_MAX}"
+            )));
         }
         Ok(Self {
             topic,
@@ -113,7 +115,11 @@ pub(super) struct Answers {
 
 impl<'a> Selection<'a> {
     /// Checks the viewer's rights first, so that nobody learns which topics there are.
-    pub(super) async fn new(console: &'a Rc<Console>, viewer: &'a Viewer, asked: &Asked) -> Result<Self, Failure> {
+    pub(super) async fn new(
+        console: &'a Rc<Console>,
+        viewer: &'a Viewer,
+        asked: &Asked,
+    ) -> Result<Self, RequestFailure> {
         let name = &asked.topic;
         viewer.require_login()?;
         viewer.require(Operation::Read, ResourceType::Topic, name)?;
@@ -125,23 +131,23 @@ impl<'a> Selection<'a> {
             };
             let latest = console.on_shard_within(0, READ_PATIENCE, latest).await?;
             view = latest.ok_or_else(|| {
-                Failure::unavailable(format!(
+                RequestFailure::unavailable(format!(
                     "this node cannot tell whether there is a topic {name}: the metadata quorum does not respond"
                 ))
             })?;
         }
         let topic = view.image.topic(name).cloned();
-        let topic = topic.ok_or_else(|| Failure::not_found(format!("there is no topic {name}")))?;
+        let topic = topic.ok_or_else(|| RequestFailure::not_found(format!("there is no topic {name}")))?;
         let count = topic.partitions.len() as i64;
         let partitions = asked.partitions.clone().unwrap_or(0..count);
         if partitions.start < 0 || partitions.end > count {
             let (missing, last) = (partitions.end - 1, count - 1);
             let message = format!("topic {name} has no partition {missing}: its last is {last}");
-            return Err(Failure::not_found(message));
+            return Err(RequestFailure::not_found(message));
         }
         let partitions = partitions.start as usize..partitions.end as usize;
         if partitions.len() > PARTITIONS_MAX {
-            return Err(Failure::bad_request(format!(
+            return Err(RequestFailure::bad_request(format!(
                 "{PARTITIONS_MAX} partitions can be read at once, not {}: choose a range such as 0-{}",
                 partitions.len(),
                 PARTITIONS_MAX - 1
@@ -159,11 +165,11 @@ impl<'a> Selection<'a> {
         })
     }
 
-    pub(super) fn cursor(&self, origin: &Origin) -> Result<Cursor, Failure> {
+    pub(super) fn cursor(&self, origin: &Origin) -> Result<Cursor, RequestFailure> {
         let (topic, first, count) = (self.topic.id, self.partitions.start as u32, self.partitions.len());
         match origin {
             Origin::Start(start) => Ok(Cursor::new(topic, first, count, *start)),
-            Origin::Cursor(text) => Cursor::decode(text, topic, first, count).map_err(Failure::bad_request),
+            Origin::Cursor(text) => Cursor::decode(text, topic, first, count).map_err(RequestFailure::bad_request),
         }
     }
 
@@ -200,7 +206,7 @@ impl<'a> Selection<'a> {
                     let marks = uncommitted.unwrap_or_else(|| {
                         let places = answer.entries.iter().filter(|_| !self.is_committed).map(|e| e.place);
                         places
-                            .map(|p| (p.partition, p.first_offset, Outcome::Unknown))
+                            .map(|p| (p.partition, p.first_offset, CommitState::Unknown))
                             .collect()
                     });
                     for (partition, offset, outcome) in marks {
@@ -244,7 +250,7 @@ impl<'a> Selection<'a> {
 
     fn question(&self, task: Task, limit: usize, partitions: Vec<(u32, Start)>) -> Question {
         Question {
-            reader: Reader {
+            reader: ReadingUser {
                 user: self.viewer.user.clone(),
                 host: self.viewer.host,
                 node: self.view.me.0,
@@ -288,10 +294,10 @@ impl<'a> Selection<'a> {
 }
 
 /// The only one of some alternatives that a query has, if any. `names` lists their parameters.
-pub(super) fn one_of<T>(names: &str, given: impl IntoIterator<Item = Option<T>>) -> Result<Option<T>, Failure> {
+pub(super) fn one_of<T>(names: &str, given: impl IntoIterator<Item = Option<T>>) -> Result<Option<T>, RequestFailure> {
     let mut given = given.into_iter().flatten();
     match (given.next(), given.next()) {
         (first, None) => Ok(first),
-        _ => Err(Failure::bad_request(format!("give only one of {names}"))),
+        _ => Err(RequestFailure::bad_request(format!("give only one of {names}"))),
     }
 }

@@ -4,13 +4,13 @@ use std::{collections::BTreeMap, fmt::Display, ops::Range};
 
 use serde::Serialize;
 
-use crate::console::browse::{decoding::Decoded, messages::Entry, outcomes::Outcome, record::Record};
+use crate::console::browse::{decoding::Decoded, messages::RecordOrGap, outcomes::CommitState, record::Record};
 
 /// Numbers that a sentence lists; it counts the others.
 const LISTED_MAX: usize = 10;
 
 /// The records that may not be committed, by partition and offset.
-pub(super) type Outcomes = BTreeMap<(u32, i64), Outcome>;
+pub(super) type Outcomes = BTreeMap<(u32, i64), CommitState>;
 
 /// The decoded keys and values, by partition and offset.
 pub(super) type DecodedRecords = BTreeMap<(u32, i64), Decoded>;
@@ -28,7 +28,7 @@ pub(super) struct ShownRecord {
     offset: i64,
     timestamp: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    transaction: Option<Outcome>,
+    transaction: Option<CommitState>,
     #[serde(flatten)]
     record: Record,
     #[serde(flatten)]
@@ -44,9 +44,9 @@ pub(super) struct Unreadable {
 }
 
 impl Shown {
-    pub(super) fn new(entries: Vec<Entry>, outcomes: &Outcomes, mut decoded: DecodedRecords) -> Self {
+    pub(super) fn new(entries: Vec<RecordOrGap>, outcomes: &Outcomes, mut decoded: DecodedRecords) -> Self {
         let mut shown = Self::default();
-        for Entry { place, content } in entries {
+        for RecordOrGap { place, content } in entries {
             match content {
                 Ok(record) => shown.records.push(ShownRecord {
                     partition: place.partition,

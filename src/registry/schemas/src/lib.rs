@@ -25,6 +25,6 @@ mod store;
 
 pub use self::{
     api::{Access, Call, Decision, Operation, Response, Unrestricted},
-    replica::{AppendError, Fetched, Log, Lookups, Replica, Unavailable},
+    replica::{AppendError, Fetched, Lookups, Replica, SchemaLog, Unavailable},
     store::{HIGHEST_ID_HEADER, Record, SkippedRecord, Standing, Store},
 };

@@ -73,7 +73,7 @@ pub enum AppendError {
 }
 
 /// The log of a registry, as one node reaches it.
-pub trait Log {
+pub trait SchemaLog {
     /// Reads from `offset` on, at the log's leader.
     ///
     /// # Errors
@@ -95,7 +95,7 @@ pub trait Log {
 }
 
 #[derive(Default)]
-struct State {
+struct ReplicaState {
     store: Store,
     /// Whether the store has once reached the end of the log. Before that, it may have a version that
     /// was replaced long ago.
@@ -104,7 +104,7 @@ struct State {
 
 /// Serves lookups by id beside a [`Replica`], from any thread.
 #[derive(Clone, Default)]
-pub struct Lookups(Arc<RwLock<State>>);
+pub struct Lookups(Arc<RwLock<ReplicaState>>);
 
 impl Lookups {
     /// `None` if the call needs the [`Replica`].
@@ -129,12 +129,12 @@ impl Lookups {
         state.is_loaded && !state.store.standing().is_copy
     }
 
-    fn state(&self) -> RwLockReadGuard<'_, State> {
+    fn state(&self) -> RwLockReadGuard<'_, ReplicaState> {
         self.0.read().expect("a panic ends the process")
     }
 
     /// Only the replica writes, so it never waits for its own long decisions.
-    fn state_mut(&self) -> RwLockWriteGuard<'_, State> {
+    fn state_mut(&self) -> RwLockWriteGuard<'_, ReplicaState> {
         self.0.write().expect("a panic ends the process")
     }
 }
@@ -161,10 +161,10 @@ impl Replica {
     ///
     /// # Errors
     /// The response for all calls that have waited for this.
-    pub async fn catch_up(&mut self, log: &mut impl Log) -> Result<(), Response> {
+    pub async fn catch_up(&mut self, log: &mut impl SchemaLog) -> Result<(), Response> {
         loop {
             match log.read(self.log_end()).await {
-                Ok(Fetched::Replaced) => *self.shared.state_mut() = State::default(),
+                Ok(Fetched::Replaced) => *self.shared.state_mut() = ReplicaState::default(),
                 Ok(Fetched::Records {
                     records,
                     end,
@@ -194,7 +194,7 @@ impl Replica {
     }
 
     /// Serves a call that has arrived before the last [`catch_up`](Self::catch_up) began.
-    pub async fn serve(&mut self, log: &mut impl Log, call: &Call, access: &dyn Access) -> Response {
+    pub async fn serve(&mut self, log: &mut impl SchemaLog, call: &Call, access: &dyn Access) -> Response {
         // An earlier call has found the log replaced, and has not read the new one to its end.
         let is_loaded = self.shared.state().is_loaded;
         if !is_loaded && let Err(response) = self.catch_up(log).await {
@@ -224,7 +224,7 @@ impl Replica {
     }
 
     /// Each record is valid without the later ones, so a long list can take several batches.
-    async fn commit(&mut self, log: &mut impl Log, mut records: &[Record]) -> Result<(), AppendError> {
+    async fn commit(&mut self, log: &mut impl SchemaLog, mut records: &[Record]) -> Result<(), AppendError> {
         while !records.is_empty() {
             let count = log.append(self.log_end(), records).await?;
             assert!(count > 0, "an append takes at least one record");
@@ -238,7 +238,7 @@ impl Replica {
         Ok(())
     }
 
-    fn apply(&mut self, log: &mut impl Log, offset: i64, record: &Record) {
+    fn apply(&mut self, log: &mut impl SchemaLog, offset: i64, record: &Record) {
         let applied = self.shared.state_mut().store.apply(offset, record);
         if let Err(cause) = applied {
             log.note_skipped(offset, &cause);

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 /// The key or the value of a record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Part {
+pub enum KeyOrValue {
     /// The key.
     Key,
     /// The value.
@@ -74,19 +74,19 @@ pub struct Framed<'a> {
 impl<'a> Framed<'a> {
     /// Looks for an rkyv layout in the headers, then for a schema id in the headers, and then for one
     /// at the start of `bytes`.
-    pub fn of<H>(part: Part, bytes: &'a [u8], headers: H) -> Option<Self>
+    pub fn of<H>(part: KeyOrValue, bytes: &'a [u8], headers: H) -> Option<Self>
     where
         H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone,
     {
         let framed = |id, indexes, payload| Self { id, indexes, payload };
-        if part == Part::Value
+        if part == KeyOrValue::Value
             && let Some(id) = LayoutId::of_record(headers.clone())
         {
             return Some(framed(TypeId::Layout(id), None, bytes));
         }
         let wanted: &[u8] = match part {
-            Part::Key => b"__key_schema_id",
-            Part::Value => b"__value_schema_id",
+            KeyOrValue::Key => b"__key_schema_id",
+            KeyOrValue::Value => b"__value_schema_id",
         };
         let header = headers.filter(|(name, _)| *name == wanted).last();
         match header.and_then(|(_, value)| split_id(value?)) {

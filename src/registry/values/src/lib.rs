@@ -28,7 +28,7 @@ pub use self::{
     cache::{Cache, Loaded},
     decoder::{Decoder, ValueType},
     error::{ParseError, SchemaError, ValueError},
-    frame::{Framed, Part, SchemaId, TypeId},
+    frame::{Framed, KeyOrValue, SchemaId, TypeId},
     registry::load,
     subject::Subject,
 };

@@ -29,7 +29,7 @@ impl Json {
         let scanned = scan(text);
         let mut parser = serde_json::Deserializer::from_str(&scanned.without_comments);
         let numbers = &mut scanned.numbers.into_iter();
-        let parsed = Reader { numbers }.deserialize(&mut parser);
+        let parsed = ValueBuilder { numbers }.deserialize(&mut parser);
         let whole = parsed.and_then(|json| parser.end().map(|()| json));
         whole.map_err(|error| ParseError::invalid(format_args!("it is not valid JSON: {error}")))
     }
@@ -197,18 +197,18 @@ pub fn string_len(text: &str) -> Option<usize> {
 }
 
 /// Builds a value, and takes the text of each number from those that [`scan`] has found.
-struct Reader<'a, 'text> {
+struct ValueBuilder<'a, 'text> {
     numbers: &'a mut std::vec::IntoIter<&'text str>,
 }
 
-impl Reader<'_, '_> {
+impl ValueBuilder<'_, '_> {
     fn number<E: Error>(self) -> Result<Json, E> {
         let digits = self.numbers.next().ok_or_else(|| E::custom("a number is malformed"))?;
         Ok(Json::Number(digits.to_owned()))
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Reader<'_, '_> {
+impl<'de> DeserializeSeed<'de> for ValueBuilder<'_, '_> {
     type Value = Json;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Json, D::Error> {
@@ -216,7 +216,7 @@ impl<'de> DeserializeSeed<'de> for Reader<'_, '_> {
     }
 }
 
-impl<'de> Visitor<'de> for Reader<'_, '_> {
+impl<'de> Visitor<'de> for ValueBuilder<'_, '_> {
     type Value = Json;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -249,7 +249,7 @@ impl<'de> Visitor<'de> for Reader<'_, '_> {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Json, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = access.next_element_seed(Reader { numbers: self.numbers })? {
+        while let Some(item) = access.next_element_seed(ValueBuilder { numbers: self.numbers })? {
             items.push(item);
         }
         Ok(Json::Array(items))
@@ -258,7 +258,7 @@ impl<'de> Visitor<'de> for Reader<'_, '_> {
     fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Json, A::Error> {
         let mut members = Members::new();
         while let Some(name) = access.next_key()? {
-            members.insert(name, access.next_value_seed(Reader { numbers: self.numbers })?);
+            members.insert(name, access.next_value_seed(ValueBuilder { numbers: self.numbers })?);
         }
         Ok(members.into())
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::frame::Part;
+use crate::frame::KeyOrValue;
 
 /// `TOPIC-key` or `TOPIC-value`. Each context of a registry has its own ids, and the subject decides
 /// in which context an id is found.
@@ -12,10 +12,10 @@ pub struct Subject(Arc<str>);
 impl Subject {
     /// The subject that Confluent's serializers use by default.
     #[must_use]
-    pub fn of(topic: &str, part: Part) -> Self {
+    pub fn of(topic: &str, part: KeyOrValue) -> Self {
         Self(Arc::from(match part {
-            Part::Key => format!("{topic}-key"),
-            Part::Value => format!("{topic}-value"),
+            KeyOrValue::Key => format!("{topic}-key"),
+            KeyOrValue::Value => format!("{topic}-value"),
         }))
     }
 

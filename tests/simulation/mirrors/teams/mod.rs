@@ -62,7 +62,7 @@ const AMID_MS: i64 = 2_000;
 
 /// Whether a source is a Millrace cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Kind {
+enum SourceKind {
     Millrace,
     Foreign,
 }
@@ -80,7 +80,7 @@ struct Crew {
 
 struct Company {
     sites: Sites,
-    kind: Kind,
+    kind: SourceKind,
     has_faults: bool,
     crews: Vec<Crew>,
     policies: Policies,
@@ -104,7 +104,7 @@ fn founding() -> Vec<MetadataRecord> {
 /// # Errors
 /// The check that failed.
 pub(crate) fn run(seed: u64) -> Result<Tally, String> {
-    let kind = [Kind::Millrace, Kind::Millrace, Kind::Foreign][seed as usize % 3];
+    let kind = [SourceKind::Millrace, SourceKind::Millrace, SourceKind::Foreign][seed as usize % 3];
     let source = Plan {
         cluster_id: "main",
         founding: founding(),
@@ -119,7 +119,7 @@ pub(crate) fn run(seed: u64) -> Result<Tally, String> {
 
 impl Company {
     /// The teams at work in `source`, and a mirror of all their topics in a cluster with the sizes of `copy`.
-    fn new(source: Plan, copy: Plan, kind: Kind) -> Result<Self, String> {
+    fn new(source: Plan, copy: Plan, kind: SourceKind) -> Result<Self, String> {
         let teams = TEAMS.map(|(name, partitions)| Team::new(name, partitions, source.cluster_id));
         let (mut policies, keeps) = (Policies::default(), source.seed % 2 == 1);
         let source = policies::secured(source).with(teams.iter().flat_map(|team| policies.found(team)).collect());
@@ -138,8 +138,8 @@ impl Company {
             });
         }
         sites.link.proxy.set(match kind {
-            Kind::Millrace => late::recorder(),
-            Kind::Foreign => FOREIGN,
+            SourceKind::Millrace => late::recorder(),
+            SourceKind::Foreign => FOREIGN,
         });
         let topics = Vec::from_iter(crews.iter().flat_map(|crew| crew.team.topics()));
         let mut creation = sites::create(&topics);
@@ -160,7 +160,7 @@ impl Company {
     fn run(mut self, turns: u64) -> Result<(), String> {
         self.has_faults = true;
         self.switch(true)?;
-        if self.kind == Kind::Millrace {
+        if self.kind == SourceKind::Millrace {
             for _ in 0..turns {
                 self.turn()?;
                 self.switch(self.one_in(3))?;
@@ -231,7 +231,8 @@ impl Company {
 
     /// Moves everybody to the copy's cluster.
     fn switch(&mut self, in_stages: bool) -> Result<(), String> {
-        let _thaws = (self.kind == Kind::Millrace).then(|| Client::start(&self.sites.source.wire, late::repeat_thaw));
+        let _thaws =
+            (self.kind == SourceKind::Millrace).then(|| Client::start(&self.sites.source.wire, late::repeat_thaw));
         let mut waiting = Vec::from_iter((0..REST).filter(|_| in_stages));
         while !waiting.is_empty() {
             self.work()?;
@@ -275,7 +276,7 @@ impl Company {
         for &index in teams {
             let crew = &mut self.crews[index];
             clients.extend(crew.consumer.take());
-            clients.extend(crew.producers[0].take_if(|_| self.kind == Kind::Foreign));
+            clients.extend(crew.producers[0].take_if(|_| self.kind == SourceKind::Foreign));
         }
         Client::stop_all(&mut self.sites, clients)
     }
@@ -322,7 +323,7 @@ impl Company {
         self.sites.step_for(self.below(60) as i64)?;
         stage.is_given_up.set(true);
         self.insist(&[sites::resume()])?;
-        if self.kind == Kind::Foreign {
+        if self.kind == SourceKind::Foreign {
             return Ok(());
         }
         let (before, soon) = (team.acknowledged(), self.sites.now() + 1_000);
@@ -349,7 +350,7 @@ impl Company {
         team.note_move(new.cluster.plan.cluster_id, switch)?;
         crew.has_moved = true;
         crew.forgotten.push(team.forgotten_consumer(&old));
-        (crew.forgotten).extend((self.kind == Kind::Foreign).then(|| team.forgotten_producer(&old)));
+        (crew.forgotten).extend((self.kind == SourceKind::Foreign).then(|| team.forgotten_producer(&old)));
         self.check_offsets(index)?;
         self.crews[index].consumer = Some(team.consumer(&new));
         Ok(())
@@ -429,7 +430,7 @@ impl Company {
                 let source = self.sites.read(|sites| &sites.source, named)?.remove(0);
                 for copy in self.sites.read(|sites| &sites.copy, named)? {
                     team.check_records(named, &copy)?;
-                    if self.kind == Kind::Millrace {
+                    if self.kind == SourceKind::Millrace {
                         let checked = copy.check_whole(&source, source.end, false);
                         checked.map_err(|found| format!("{named:?}: {found}"))?;
                     }

@@ -7,7 +7,7 @@ use millrace_cluster::{
     metadata::{link::Phase, rows},
 };
 
-use super::{Company, Kind, founding, late};
+use super::{Company, SourceKind, founding, late};
 use crate::{
     mirrors::{
         scenarios::pass,
@@ -19,7 +19,7 @@ use crate::{
 const SHOP: usize = 0;
 const OPS: usize = 2;
 
-fn company(kind: Kind) -> Result<Company, String> {
+fn company(kind: SourceKind) -> Result<Company, String> {
     let source = Plan {
         founding: founding(),
         ..Plan::new(1)
@@ -44,7 +44,7 @@ fn interrupt(company: &mut Company, command: serde_json::Value, topic: &str) -> 
 #[test]
 fn freezes_and_thaws_that_come_late_change_nothing() {
     let script = || {
-        let mut company = company(Kind::Millrace)?;
+        let mut company = company(SourceKind::Millrace)?;
         interrupt(&mut company, sites::promote(), "orders")?;
         company.promote_stages(&[SHOP])?;
         let stage = company.crews[OPS].team.stage();
@@ -70,7 +70,7 @@ fn freezes_and_thaws_that_come_late_change_nothing() {
 #[test]
 fn a_stage_that_waits_for_its_producers_holds_no_other_stage_up() {
     let script = || {
-        let mut company = company(Kind::Foreign)?;
+        let mut company = company(SourceKind::Foreign)?;
         company.prepare(&[SHOP])?;
         let [stage, mut held_up] = [SHOP, OPS].map(|index| company.crews[index].team.stage());
         held_up["quiet_ms"] = 60_000.into();
@@ -94,7 +94,7 @@ fn a_stage_that_waits_for_its_producers_holds_no_other_stage_up() {
 #[test]
 fn a_stage_does_not_succeed_without_a_copy_that_is_deleted_meanwhile() {
     let script = || {
-        let mut company = company(Kind::Millrace)?;
+        let mut company = company(SourceKind::Millrace)?;
         let (sites, stage) = (&mut company.sites, company.crews[SHOP].team.stage());
         let cluster = Rc::clone(&sites.copy.wire.cluster);
         let (pending, deleted) = (sites.begin(stage), key_in(&cluster, ("payments", 0)).ok_or("no copy")?);
@@ -113,7 +113,7 @@ fn a_stage_does_not_succeed_without_a_copy_that_is_deleted_meanwhile() {
 #[test]
 fn a_rewind_outlasts_a_switch_back_though_the_coordinators_clock_is_ahead() {
     let script = || {
-        let mut company = company(Kind::Millrace)?;
+        let mut company = company(SourceKind::Millrace)?;
         // These two lead the partitions of the groups' topic.
         (0..2).for_each(|node| company.sites.source.world.host(node).set_wall_clock_error(600_000));
         company.sites.step_for(1_000)?;

@@ -58,7 +58,7 @@ type Site = &'static str;
 
 /// A record that a cluster has acknowledged.
 #[derive(Debug)]
-struct Written {
+struct AcknowledgedRecord {
     site: Site,
     named: Named,
     offset: Offset,
@@ -69,7 +69,7 @@ pub(super) struct Team {
     /// Also the name of its group, which reads all its partitions.
     pub(super) name: &'static str,
     pub(super) partitions: &'static [Named],
-    written: RefCell<Vec<Written>>,
+    written: RefCell<Vec<AcknowledgedRecord>>,
     /// The values that a source which cannot be frozen has acknowledged after the team's move.
     strays: RefCell<Vec<u64>>,
     /// The cluster that each partition belongs to from an offset on, oldest first.
@@ -110,10 +110,10 @@ impl Team {
         self.partitions[wire.below(self.partitions.len() as u64) as usize]
     }
 
-    async fn write(&self, wire: &Wire) -> Option<Written> {
+    async fn write(&self, wire: &Wire) -> Option<AcknowledgedRecord> {
         let (site, named) = (wire.cluster.plan.cluster_id, self.any_partition(wire));
         let (offset, value) = clients::write(wire, key_in(&wire.cluster, named)?).await?.ok()?;
-        Some(Written {
+        Some(AcknowledgedRecord {
             site,
             named,
             offset,
@@ -207,7 +207,7 @@ impl Team {
     /// Checks that only one cluster has acknowledged records at a time.
     pub(super) fn check_owners(&self) -> Result<(), String> {
         let (owners, written) = (self.owners.borrow(), self.written.borrow());
-        let is_misplaced = |written: &&Written| {
+        let is_misplaced = |written: &&AcknowledgedRecord| {
             let owner = (owners.iter()).rfind(|(named, from, _)| *named == written.named && *from <= written.offset);
             owner.is_none_or(|(.., site)| *site != written.site)
         };

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use millrace_cluster::{
     controller::load,
-    metadata::{NodeId, load::Load},
+    metadata::{NodeId, load::NodeLoad},
 };
 use millrace_net::kafka::messages::{CreatePartitionsRequest, create_partitions::CreatePartitionsTopic};
 
 use super::{Scene, create, plan, replicas};
 
-fn publish(scene: &mut Scene, node: i32, load: Load) {
+fn publish(scene: &mut Scene, node: i32, load: NodeLoad) {
     let records = load::publish(&scene.cluster.image(), NodeId(node), load);
     scene.stage.apply(0, records).expect("there is a quorum");
 }
@@ -25,7 +25,7 @@ fn small_topics_avoid_the_fullest_or_else_the_busiest_node_and_do_not_all_go_to_
     ] {
         let scene = &mut Scene::new(plan(1, "abc", 3));
         for (node, rate) in [9_000_000, 3_000_000, 0].into_iter().enumerate() {
-            publish(scene, node as i32, Load::new(free[node], rate));
+            publish(scene, node as i32, NodeLoad::new(free[node], rate));
         }
         let mut counts = [0; 3];
         for index in 0..30 {
@@ -42,8 +42,8 @@ fn small_topics_avoid_the_fullest_or_else_the_busiest_node_and_do_not_all_go_to_
 #[test]
 fn added_partitions_continue_where_their_topic_has_stopped() {
     let scene = &mut Scene::new(plan(1, "abc", 3));
-    publish(scene, 0, Load::new(30, 0));
-    publish(scene, 1, Load::new(60, 0));
+    publish(scene, 0, NodeLoad::new(30, 0));
+    publish(scene, 1, NodeLoad::new(60, 0));
     for name in ["a", "b", "c", "d", "e", "f"] {
         create(scene, name, 1, 1);
         let topics = vec![CreatePartitionsTopic {
@@ -79,7 +79,7 @@ fn new_partitions_avoid_a_crowded_disk_unless_they_need_its_rack() {
         (19, 3, &[0, 1, 2, 3]),
     ] {
         for node in [1, 2] {
-            publish(scene, node, Load::new(free, 0));
+            publish(scene, node, NodeLoad::new(free, 0));
         }
         let keys = create(scene, &format!("t{free}"), 4, factor);
         let used = BTreeSet::from_iter(keys.into_iter().flat_map(|key| replicas(scene, key)));

@@ -28,11 +28,11 @@ use uuid::Uuid;
 
 use super::{
     EVENTS, INPUTS, JOB, OUTPUT, Place, STATE,
-    ledger::{Contents, Ledger, Log, Written},
+    ledger::{ConsumedLog, Contents, Ledger, WrittenRecord},
     places,
 };
 use crate::{
-    exactly_once::{Found, unpack},
+    exactly_once::{ConsumedRecord, unpack},
     requests::{self, FETCH, OFFSET_FETCH},
     wire::{To, Wire},
 };
@@ -87,7 +87,7 @@ impl Clients {
                 8 + self.wire.below(if place == STATE { 1_500 } else { 200 }) as usize,
                 7,
             );
-            all.push(Written {
+            all.push(WrittenRecord {
                 transaction,
                 place,
                 key,
@@ -256,7 +256,7 @@ impl Clients {
     }
 
     /// Fetches once from the leader with `read_committed`. Returns the records and the next offset.
-    async fn fetch(&self, key: PartitionKey, from: Offset) -> Option<(Vec<Found>, Offset)> {
+    async fn fetch(&self, key: PartitionKey, from: Offset) -> Option<(Vec<ConsumedRecord>, Offset)> {
         let fetch = FetchRequest {
             isolation_level: 1,
             ..requests::fetch(key, LeaderEpoch::NONE, from, 30_000)
@@ -285,7 +285,7 @@ impl Clients {
     }
 
     /// Reads all partitions to their ends, so it waits for open transactions. The topics' names end in `suffix`.
-    pub(super) async fn read_logs(&self, suffix: &str) -> BTreeMap<Place, Log> {
+    pub(super) async fn read_logs(&self, suffix: &str) -> BTreeMap<Place, ConsumedLog> {
         let mut logs = BTreeMap::new();
         for place in places() {
             let key = self
@@ -300,7 +300,7 @@ impl Clients {
                 }
                 self.wire.sleep(1).await;
             }
-            logs.insert(place, Log { start, end, records });
+            logs.insert(place, ConsumedLog { start, end, records });
         }
         logs
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use millrace_engine::Offset;
 
 use super::{INPUTS, OUTPUT, Outcome, Place, STATE};
-use crate::exactly_once::Found;
+use crate::exactly_once::ConsumedRecord;
 
 /// A record outside of transactions counts as one.
 #[derive(Default, Debug)]
@@ -17,7 +17,7 @@ pub(super) struct Transaction {
 }
 
 #[derive(Debug)]
-pub(super) struct Written {
+pub(super) struct WrittenRecord {
     pub(super) transaction: usize,
     pub(super) place: Place,
     pub(super) key: u64,
@@ -29,7 +29,7 @@ pub(super) struct Written {
 pub(super) struct Ledger {
     pub(super) transactions: Vec<Transaction>,
     /// The value of each begins with its index.
-    pub(super) records: Vec<Written>,
+    pub(super) records: Vec<WrittenRecord>,
     /// For each `backup now` that has completed, the time at which it began and the version of its point.
     pub(super) backups: Vec<(i64, u64)>,
     /// The inputs whose deleted records the next check gives up, if the job had no offset there at the point.
@@ -40,22 +40,22 @@ pub(super) struct Ledger {
 
 /// A partition as a `read_committed` consumer finds it.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) struct Log {
+pub(super) struct ConsumedLog {
     pub(super) start: Offset,
     pub(super) end: Offset,
-    pub(super) records: Vec<Found>,
+    pub(super) records: Vec<ConsumedRecord>,
 }
 
 #[derive(Default, PartialEq, Eq, Debug)]
 pub(super) struct Contents {
-    pub(super) logs: BTreeMap<Place, Log>,
+    pub(super) logs: BTreeMap<Place, ConsumedLog>,
     /// The job's offsets.
     pub(super) offsets: BTreeMap<Place, Offset>,
 }
 
 impl Contents {
     /// The records that the consumer does not skip, each with its number.
-    pub(super) fn visible(&self, place: Place) -> impl Iterator<Item = (usize, &Found)> {
+    pub(super) fn visible(&self, place: Place) -> impl Iterator<Item = (usize, &ConsumedRecord)> {
         let records = self.logs[&place].records.iter().filter(|found| !found.is_aborted);
         records.map(|found| (found.value.expect("nobody writes tombstones"), found))
     }
@@ -120,7 +120,7 @@ impl Ledger {
         let first_of = |place| self.given_up.get(&place).copied().unwrap_or_default();
         let offset_of = |place| contents.offsets.get(&place).copied().unwrap_or(first_of(place));
         for place in INPUTS {
-            let (Log { start, end, .. }, offset) = (&contents.logs[&place], offset_of(place));
+            let (ConsumedLog { start, end, .. }, offset) = (&contents.logs[&place], offset_of(place));
             if !(*start..=*end).contains(&offset) {
                 return Err(format!("the job is at {offset} of {place:?}, which has {start}..{end}"));
             }

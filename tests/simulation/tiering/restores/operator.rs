@@ -6,7 +6,7 @@ use millrace_broker::{
     commands::{self, Arguments},
     tiering::{
         commands::api::{Checked, Command as Backup, FoundTopic, PointId, Points, Search, Taken, TopicStep, Verified},
-        restore::api::{Action, Choice, Command, Coordinated, Report, State, Waiting},
+        restore::api::{Action, Choice, Command, Coordinated, Report, RestoreState, Waiting},
     },
 };
 use millrace_cluster::metadata::NodeId;
@@ -164,10 +164,10 @@ pub(super) async fn restore_metadata(wire: &Wire, choice: Choice, is_dry_run: bo
 pub(super) async fn restore(wire: &Wire, choice: Choice) -> Outcome<Report> {
     step_on_each::<()>(wire, &restore_step(Action::Check, choice)).await?;
     let planned = restore_metadata(wire, choice, true).await?;
-    assert_eq!(planned.state, State::Planned);
+    assert_eq!(planned.state, RestoreState::Planned);
     verify(wire, choice, false).await?;
     let report = restore_metadata(wire, choice, false).await?;
-    assert_eq!(report.state, State::Restoring);
+    assert_eq!(report.state, RestoreState::Restoring);
     let mut has_groups_left = report.origin.groups > 0;
     while has_groups_left {
         let all: Vec<Coordinated> = step_on_each(wire, &restore_step(Action::Groups, choice)).await?;

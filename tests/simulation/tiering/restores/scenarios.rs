@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, rc::Rc};
 use millrace_broker::tiering::restore::api::Choice;
 use millrace_cluster::{
     controller::topics,
-    metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, tier::Part},
+    metadata::{ConfigResource, Image, MetadataRecord, NodeId, PartitionImage, tier::TierPart},
 };
 use millrace_engine::Offset;
 
@@ -155,7 +155,7 @@ fn an_inherited_backup_that_ends_in_a_page_is_replaced_although_the_first_upload
         let key = old.clients.key(EVENTS).expect("it exists");
         let ends_in_page = |image: &Image| {
             let last = image.catalogs().get(&key).and_then(|catalog| catalog.parts.last());
-            last.is_some_and(Part::is_page)
+            last.is_some_and(TierPart::is_page)
         };
         old.stage.wire.spawn(Rc::clone(&old.clients).write_events());
         // A partition without transactions is restored as the newest backup has it.

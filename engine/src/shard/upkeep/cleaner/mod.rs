@@ -29,7 +29,7 @@ use crate::{
     error::ReadError,
     format::{batch::Batch, layout::BLOCK},
     host::Host,
-    log::cleaning::{Progress, Swap},
+    log::cleaning::{CleaningProgress, Swap},
     pacer::SharedRate,
     shard::{
         Shard,
@@ -180,7 +180,7 @@ impl<H: Host> RewriteJob<'_, H> {
             let rules = Rules {
                 log_start: state.log_start(),
                 high_watermark: state.high_watermark(),
-                before: Progress {
+                before: CleaningProgress {
                     cleaned_to: plan::cleaned_to(state),
                     ..state.cleaning.progress
                 },

@@ -14,7 +14,7 @@ use crate::{
     error::StorageError,
     format::batch::{Batch, BatchHeader, RecordKind},
     host::Host,
-    journal::{Entry, Position, Priority},
+    journal::{JournalEntry, Position, Priority},
     log::Truncation,
     shard::{Shard, partition::Partition, state::Completion},
     types::Offset,
@@ -107,10 +107,10 @@ impl<H: Host> Shard<H> {
     }
 
     /// An entry for which [`wait_carried`](Self::wait_carried) waits.
-    fn carried_entry(&self, batch: Batch, context: Completion) -> Entry<Completion> {
+    fn carried_entry(&self, batch: Batch, context: Completion) -> JournalEntry<Completion> {
         let left = &self.0.write_back.carried.left;
         left.set(left.get() + 1);
-        Entry {
+        JournalEntry {
             batch,
             must_flush: true,
             context,

@@ -42,7 +42,7 @@ const SYNC_ALL_MAX: usize = 64;
 const TOUCHED_BATCHES_MIN: usize = 512;
 
 /// What a pass wrote of one partition.
-struct Written {
+struct WrittenPartition {
     batches: Vec<Batch>,
     /// Everything below is in segments.
     end: Offset,
@@ -237,7 +237,11 @@ impl<H: Host> Shard<H> {
 
     /// Writes what a partition has in memory; it counts as written once it is flushed and
     /// [`finish_partition`](Self::finish_partition) was called.
-    async fn write_partition(&self, partition: &Rc<Partition>, flush_later: bool) -> Result<Written, StorageError> {
+    async fn write_partition(
+        &self,
+        partition: &Rc<Partition>,
+        flush_later: bool,
+    ) -> Result<WrittenPartition, StorageError> {
         let mut batches = self.room_for_unwritten(partition).await;
         partition.check_here()?;
         partition.check_healthy()?;
@@ -259,7 +263,7 @@ impl<H: Host> Shard<H> {
         }
         self.write_to_segments(partition, &batches, Writer::of_write_back(&self.0.pace), flush_later)
             .await?;
-        Ok(Written {
+        Ok(WrittenPartition {
             batches,
             end,
             captured,
@@ -284,7 +288,7 @@ impl<H: Host> Shard<H> {
         self.0.host.spawn_blocking(touched).await
     }
 
-    fn finish_partition(&self, partition: &Partition, written: Written) {
+    fn finish_partition(&self, partition: &Partition, written: WrittenPartition) {
         self.mark_written(partition, &written.batches);
         let mut unpersisted = partition.unpersisted.borrow_mut();
         unpersisted.persisted(written.captured, written.end, written.markers);

@@ -4,7 +4,7 @@ use super::{DEPTH_MAX, JsonError, Result, Walk};
 use crate::{
     alignment,
     opaque::{Entries, Known},
-    shape::{Kind, TypeIndex},
+    shape::{ShapeKind, TypeIndex},
 };
 
 /// Entries of a node of a B-tree. A tree with another number has no `Layout`.
@@ -66,13 +66,21 @@ impl Walk<'_> {
         for _ in 0..DEPTH_MAX {
             let of = &self.schema.types[index];
             index = match &of.kind {
-                Kind::Bool | Kind::Char | Kind::Unsigned | Kind::Signed | Kind::Float => return true,
-                Kind::Uuid | Kind::String | Kind::BoxedStr => return true,
-                Kind::Enum(variants) => return variants.iter().all(|variant| variant.fields.is_empty()),
-                Kind::Opaque { .. } => return matches!(Known::of(of, self.schema.format), Some(Known::Address(_))),
-                Kind::Pointer(to) => *to,
-                Kind::Struct(fields) if fields.len() == 1 && fields[0].name == "0" => fields[0].of,
-                Kind::Struct(_) | Kind::Unit | Kind::List(_) | Kind::Array { .. } | Kind::Option(_) => return false,
+                ShapeKind::Bool | ShapeKind::Char | ShapeKind::Unsigned | ShapeKind::Signed | ShapeKind::Float => {
+                    return true;
+                }
+                ShapeKind::Uuid | ShapeKind::String | ShapeKind::BoxedStr => return true,
+                ShapeKind::Enum(variants) => return variants.iter().all(|variant| variant.fields.is_empty()),
+                ShapeKind::Opaque { .. } => {
+                    return matches!(Known::of(of, self.schema.format), Some(Known::Address(_)));
+                }
+                ShapeKind::Pointer(to) => *to,
+                ShapeKind::Struct(fields) if fields.len() == 1 && fields[0].name == "0" => fields[0].of,
+                ShapeKind::Struct(_)
+                | ShapeKind::Unit
+                | ShapeKind::List(_)
+                | ShapeKind::Array { .. }
+                | ShapeKind::Option(_) => return false,
             };
         }
         false

@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::{
     alignment,
     opaque::{Address, Known},
-    shape::{Field, Kind, Schema, TypeIndex},
+    shape::{Field, Schema, ShapeKind, TypeIndex},
 };
 
 /// Levels of types in one another, which bounds the stack.
@@ -77,29 +77,29 @@ impl<'a> Walk<'a> {
         let invalid = |expected| JsonError::Invalid { position: at, expected };
         let bytes = self.bytes(at, of.size)?;
         match &of.kind {
-            Kind::Unit => self.put("null"),
-            Kind::Bool => match bytes {
+            ShapeKind::Unit => self.put("null"),
+            ShapeKind::Bool => match bytes {
                 [byte @ (0 | 1)] => self.scalar(*byte == 1),
                 _ => Err(invalid("bool")),
             },
-            Kind::Char => self.scalar(char::from_u32(self.unsigned(at, 4)? as u32).ok_or(invalid("char"))?),
-            Kind::Unsigned => self.scalar(self.unsigned(at, of.size)?),
-            Kind::Signed => self.scalar(self.signed(at, of.size)?),
-            Kind::Float if of.size == 4 => self.float(f32::from_bits(self.unsigned(at, 4)? as u32)),
-            Kind::Float => self.float(f64::from_bits(self.unsigned(at, 8)? as u64)),
-            Kind::Uuid => self.scalar(uuid::Uuid::from_slice(bytes).or(Err(invalid("UUID")))?.to_string()),
-            Kind::String => self.text(self.string(at)?),
-            Kind::BoxedStr => self.text(self.slice(at)?),
-            Kind::Pointer(to) => self.value(*to, self.target(at, at)?, depth),
-            Kind::List(item) => self.items(*item, self.slice(at)?, depth),
-            Kind::Array { item, len } => self.items(*item, (at, *len), depth),
-            Kind::Option(some) => match bytes.first() {
+            ShapeKind::Char => self.scalar(char::from_u32(self.unsigned(at, 4)? as u32).ok_or(invalid("char"))?),
+            ShapeKind::Unsigned => self.scalar(self.unsigned(at, of.size)?),
+            ShapeKind::Signed => self.scalar(self.signed(at, of.size)?),
+            ShapeKind::Float if of.size == 4 => self.float(f32::from_bits(self.unsigned(at, 4)? as u32)),
+            ShapeKind::Float => self.float(f64::from_bits(self.unsigned(at, 8)? as u64)),
+            ShapeKind::Uuid => self.scalar(uuid::Uuid::from_slice(bytes).or(Err(invalid("UUID")))?.to_string()),
+            ShapeKind::String => self.text(self.string(at)?),
+            ShapeKind::BoxedStr => self.text(self.slice(at)?),
+            ShapeKind::Pointer(to) => self.value(*to, self.target(at, at)?, depth),
+            ShapeKind::List(item) => self.items(*item, self.slice(at)?, depth),
+            ShapeKind::Array { item, len } => self.items(*item, (at, *len), depth),
+            ShapeKind::Option(some) => match bytes.first() {
                 Some(0) => self.put("null"),
                 Some(1) => self.field(some, at, depth),
                 _ => Err(invalid("tag")),
             },
-            Kind::Struct(fields) => self.fields(fields, at, depth),
-            Kind::Enum(variants) => {
+            ShapeKind::Struct(fields) => self.fields(fields, at, depth),
+            ShapeKind::Enum(variants) => {
                 let variant = variants.iter().find(|variant| Some(&variant.tag) == bytes.first());
                 let variant = variant.ok_or(invalid("tag"))?;
                 if variant.fields.is_empty() {
@@ -109,7 +109,7 @@ impl<'a> Walk<'a> {
                 self.fields(&variant.fields, at, depth)?;
                 self.put("}")
             }
-            Kind::Opaque { name, .. } => match Known::of(of, self.schema.format) {
+            ShapeKind::Opaque { name, .. } => match Known::of(of, self.schema.format) {
                 Some(Known::Table(entries)) if let Some(map) = self.map(entries) => self.table(map, at, depth),
                 Some(Known::Tree(entries)) if let Some(map) = self.map(entries) => self.tree(map, at, depth),
                 Some(Known::Address(address)) => self.scalar(self.address(address, at)?),

@@ -21,7 +21,7 @@ use super::{
     coordinator::{Coordinator, Sent, is_elsewhere},
     identity::{GroupMetadata, NO_GENERATION},
     leader::Leader,
-    membership::{Change, Interest, Membership, PATIENCE, Retries},
+    membership::{Interest, Membership, MembershipChange, PATIENCE, Retries},
 };
 use crate::{
     assignors::{self, Assignor, Partitions, Subscription},
@@ -45,7 +45,7 @@ const JOIN_WAIT: Duration = Duration::from_secs(24 * 3600);
 /// Time between probes, and how long one may take.
 const PROBE: Duration = PATIENCE;
 
-enum State {
+enum ClassicState {
     /// No rebalance has ended since the last attempt to join.
     Unjoined,
     Joining(Sent),
@@ -72,7 +72,7 @@ pub(super) struct Classic {
     /// The member id is empty until the coordinator gives one.
     identity: GroupMetadata,
     topics: BTreeSet<ByteString>,
-    state: State,
+    state: ClassicState,
     wants_join: bool,
     leader: Option<Leader>,
     /// The generation in which the member got its partitions.
@@ -88,7 +88,7 @@ pub(super) struct Classic {
     retries: Retries,
     /// The member id that is to leave, the deadline for leaving, and the request.
     leaving: Option<(ByteString, Instant, Option<RequestId>)>,
-    changes: Vec<Change>,
+    changes: Vec<MembershipChange>,
 }
 
 impl Classic {
@@ -98,7 +98,7 @@ impl Classic {
             coordinator,
             config,
             topics: BTreeSet::new(),
-            state: State::Unjoined,
+            state: ClassicState::Unjoined,
             wants_join: false,
             leader: None,
             assigned_in: NO_GENERATION,
@@ -116,7 +116,8 @@ impl Classic {
     /// When the coordinator expires the member if it gets no heartbeat. The timeout is suspended
     /// during a join.
     fn session_end(&self) -> Option<Instant> {
-        let runs = self.assigned_in != NO_GENERATION && matches!(self.state, State::Unjoined | State::Stable);
+        let runs =
+            self.assigned_in != NO_GENERATION && matches!(self.state, ClassicState::Unjoined | ClassicState::Stable);
         runs.then(|| self.answered_at + self.config.session_timeout)
     }
 
@@ -127,7 +128,7 @@ impl Classic {
     }
 
     fn send_sync(&mut self, network: &mut Network) -> Result<(), Error> {
-        let State::Joined(protocol_name) = &self.state else {
+        let ClassicState::Joined(protocol_name) = &self.state else {
             return Ok(());
         };
         let Some(route) = self.coordinator.route(network, Lane::Join)? else {
@@ -147,7 +148,7 @@ impl Classic {
             protocol_name: protocol_name.clone(),
             assignments,
         })?;
-        self.state = State::Syncing(sent);
+        self.state = ClassicState::Syncing(sent);
         Ok(())
     }
 
@@ -211,7 +212,7 @@ impl Classic {
             && let Some(sent) = self.heartbeat_on(network, Lane::Probe)?
         {
             self.probe.as_mut().expect("it was just seen").sent = Some(sent);
-            if matches!(self.state, State::Joining(join) | State::Syncing(join) if join.route.broker != sent.route.broker)
+            if matches!(self.state, ClassicState::Joining(join) | ClassicState::Syncing(join) if join.route.broker != sent.route.broker)
             {
                 let about = format!("group {}", self.coordinator.group);
                 return Err(Error::broker(ResponseError::NotCoordinator.code(), about, None));
@@ -230,7 +231,7 @@ impl Classic {
             return Ok(());
         }
         (self.identity.member_id, self.identity.generation) = (response.member_id.clone(), response.generation_id);
-        self.state = State::Joined(response.protocol_name.clone());
+        self.state = ClassicState::Joined(response.protocol_name.clone());
         if response.leader == response.member_id {
             self.leader = Some(Leader::new(network, response).map_err(|reason| self.unreadable(reason))?);
         }
@@ -249,10 +250,10 @@ impl Classic {
             partitions.extend(indexes.iter().map(|index| TopicPartition::new(topic.clone(), *index)));
         }
         self.end_probe(network);
-        (self.state, self.assigned_in) = (State::Stable, self.identity.generation);
+        (self.state, self.assigned_in) = (ClassicState::Stable, self.identity.generation);
         (self.is_heartbeat_due, self.heartbeat_at) = (false, now + self.config.heartbeat_interval);
         self.retries.succeed();
-        self.changes.push(Change::Assigned(partitions));
+        self.changes.push(MembershipChange::Assigned(partitions));
         Ok(())
     }
 
@@ -275,7 +276,7 @@ impl Classic {
             }
             Some(ResponseError::FencedInstanceId) => {
                 self.lose(network);
-                self.state = State::Fenced;
+                self.state = ClassicState::Fenced;
             }
             _ => return Err(self.coordinator.refusal(network, code)),
         }
@@ -294,19 +295,19 @@ impl Classic {
         }
         let retry_at = self.retries.fail(network, error.clone());
         if !error.is_retriable() {
-            self.changes.push(Change::Failed(error));
+            self.changes.push(MembershipChange::Failed(error));
             (self.is_heartbeat_due, self.heartbeat_at) = (false, retry_at);
         }
     }
 
     /// Gives up the join in progress, if any, and wants another.
     fn end_rebalance(&mut self, network: &mut Network) {
-        if let State::Joining(sent) | State::Syncing(sent) = self.state {
+        if let ClassicState::Joining(sent) | ClassicState::Syncing(sent) = self.state {
             network.disconnect(sent.route);
         }
         self.end_probe(network);
-        if !matches!(self.state, State::Fenced) {
-            (self.state, self.wants_join, self.heartbeat) = (State::Unjoined, true, None);
+        if !matches!(self.state, ClassicState::Fenced) {
+            (self.state, self.wants_join, self.heartbeat) = (ClassicState::Unjoined, true, None);
         }
     }
 
@@ -319,7 +320,7 @@ impl Classic {
     fn lose(&mut self, network: &mut Network) {
         self.end_rebalance(network);
         (self.identity.generation, self.assigned_in) = (NO_GENERATION, NO_GENERATION);
-        self.changes.push(Change::Lost);
+        self.changes.push(MembershipChange::Lost);
     }
 
     /// If the request fails, the coordinator notices the missing heartbeats.
@@ -367,7 +368,7 @@ impl Membership for Classic {
     }
 
     fn is_stable(&self) -> bool {
-        matches!(self.state, State::Stable)
+        matches!(self.state, ClassicState::Stable)
     }
 
     fn is_known(&self) -> bool {
@@ -379,7 +380,7 @@ impl Membership for Classic {
     }
 
     fn is_fenced(&self) -> bool {
-        matches!(self.state, State::Fenced)
+        matches!(self.state, ClassicState::Fenced)
     }
 
     fn silence(&self, since: Instant) -> (Instant, Option<&Error>) {
@@ -387,7 +388,7 @@ impl Membership for Classic {
         (since.max(self.answered_at) + interval, self.retries.failure.as_ref())
     }
 
-    fn take_changes(&mut self) -> Vec<Change> {
+    fn take_changes(&mut self) -> Vec<MembershipChange> {
         std::mem::take(&mut self.changes)
     }
 
@@ -408,13 +409,13 @@ impl Membership for Classic {
         }
         self.send_leave(now, network);
         let sent = match self.state {
-            State::Stable => {
+            ClassicState::Stable => {
                 self.wants_join |= self.leader.as_mut().is_some_and(|leader| leader.is_outdated(network));
                 self.send_heartbeat(now, network)
             }
-            State::Joined(_) => self.send_sync(network),
-            State::Joining(_) | State::Syncing(_) => Ok(()),
-            State::Unjoined | State::Fenced => return self.resign(network, reads),
+            ClassicState::Joined(_) => self.send_sync(network),
+            ClassicState::Joining(_) | ClassicState::Syncing(_) => Ok(()),
+            ClassicState::Unjoined | ClassicState::Fenced => return self.resign(network, reads),
         };
         if let Err(error) = sent.and_then(|()| self.send_probe(now, network)) {
             self.fail(network, error);
@@ -427,12 +428,12 @@ impl Membership for Classic {
             self.heartbeat_at = now + self.config.heartbeat_interval;
             let decoded = self.coordinator.decode::<HeartbeatRequest>(network, response);
             decoded.and_then(|response| self.check(now, network, response.error_code).map(|_| ()))
-        } else if matches!(&self.state, State::Joining(sent) if is_it(sent)) {
-            self.state = State::Unjoined;
+        } else if matches!(&self.state, ClassicState::Joining(sent) if is_it(sent)) {
+            self.state = ClassicState::Unjoined;
             let decoded = self.coordinator.decode::<JoinGroupRequest>(network, response);
             decoded.and_then(|response| self.joined(now, network, response))
-        } else if matches!(&self.state, State::Syncing(sent) if is_it(sent)) {
-            self.state = State::Unjoined;
+        } else if matches!(&self.state, ClassicState::Syncing(sent) if is_it(sent)) {
+            self.state = ClassicState::Unjoined;
             let decoded = self.coordinator.decode::<SyncGroupRequest>(network, response);
             decoded.and_then(|response| self.synced(now, network, response))
         } else if self
@@ -464,7 +465,7 @@ impl Membership for Classic {
     }
 
     fn is_about_to_join(&self) -> bool {
-        self.wants_join && matches!(self.state, State::Unjoined | State::Stable)
+        self.wants_join && matches!(self.state, ClassicState::Unjoined | ClassicState::Stable)
     }
 
     /// KIP-429. If the group can choose an eager assignor, that assignor would give the partition
@@ -508,7 +509,7 @@ impl Membership for Classic {
         match route.and_then(|route| Coordinator::send(network, route, how, build)) {
             Ok(sent) => {
                 self.resign(network, reads);
-                (self.state, self.wants_join, self.heartbeat) = (State::Joining(sent), false, None);
+                (self.state, self.wants_join, self.heartbeat) = (ClassicState::Joining(sent), false, None);
                 self.plan_probe(now);
             }
             Err(error) => self.fail(network, error),

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::{
     coordinator::{Coordinator, Sent},
     identity::{GroupMetadata, NO_GENERATION},
-    membership::{Change, Interest, PATIENCE, Retries},
+    membership::{Interest, MembershipChange, PATIENCE, Retries},
 };
 use crate::{
     consumer::config::{ConsumerConfig, as_ms},
@@ -40,7 +40,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(10);
 pub(crate) type Assignment = BTreeMap<Uuid, BTreeSet<i32>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
+pub(crate) enum HeartbeatState {
     Out,
     Joining,
     Member,
@@ -79,7 +79,7 @@ pub(crate) struct Heartbeats {
     /// The generation is the member epoch. The member id stays for the consumer's life (KIP-1082).
     pub(crate) identity: GroupMetadata,
     interest: Interest,
-    state: State,
+    state: HeartbeatState,
     is_known: bool,
     /// The coordinator's latest assignment, and whether it has changed.
     target: Assignment,
@@ -100,7 +100,7 @@ pub(crate) struct Heartbeats {
     pub(super) renewed_at: Instant,
     pub(crate) retries: Retries,
     leaving: Option<Leaving>,
-    changes: Vec<Change>,
+    changes: Vec<MembershipChange>,
 }
 
 impl Heartbeats {
@@ -112,7 +112,7 @@ impl Heartbeats {
             owner: None,
             rack,
             interest: Interest::default(),
-            state: State::Out,
+            state: HeartbeatState::Out,
             is_known: false,
             target: Assignment::new(),
             has_new_target: false,
@@ -154,7 +154,7 @@ impl Heartbeats {
         &self.interest
     }
 
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> HeartbeatState {
         self.state
     }
 
@@ -201,12 +201,12 @@ impl Heartbeats {
         self.due_at = now;
     }
 
-    pub(crate) fn take_changes(&mut self) -> Vec<Change> {
+    pub(crate) fn take_changes(&mut self) -> Vec<MembershipChange> {
         std::mem::take(&mut self.changes)
     }
 
     pub(crate) fn join(&mut self) {
-        (self.state, self.is_known, self.is_changed) = (State::Joining, true, true);
+        (self.state, self.is_known, self.is_changed) = (HeartbeatState::Joining, true, true);
     }
 
     pub(crate) fn leave(&mut self, now: Instant) {
@@ -223,19 +223,19 @@ impl Heartbeats {
     }
 
     fn lose(&mut self) {
-        if self.state != State::Fenced {
-            self.state = State::Out;
+        if self.state != HeartbeatState::Fenced {
+            self.state = HeartbeatState::Out;
         }
         self.identity.generation = NO_GENERATION;
         self.target.clear();
         self.owned.clear();
         (self.has_new_target, self.is_current) = (true, false);
         (self.in_flight, self.give_up_at) = (None, None);
-        self.changes.push(Change::Lost);
+        self.changes.push(MembershipChange::Lost);
     }
 
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        let is_idle = self.state == State::Member && self.give_up_at.is_none() && !self.retries.is_paused();
+        let is_idle = self.state == HeartbeatState::Member && self.give_up_at.is_none() && !self.retries.is_paused();
         let leave = self.leaving.as_ref().map(|leaving| leaving.until);
         let due = is_idle.then_some(self.due_at);
         [due, self.give_up_at, self.retries.until, self.session_end(), leave]
@@ -247,7 +247,7 @@ impl Heartbeats {
     /// The time from which other members may own the partitions. A share group's members never own
     /// them exclusively.
     fn session_end(&self) -> Option<Instant> {
-        let owner = self.owner.as_ref().filter(|_| self.state == State::Member)?;
+        let owner = self.owner.as_ref().filter(|_| self.state == HeartbeatState::Member)?;
         Some(self.renewed_at + owner.session_timeout)
     }
 
@@ -263,7 +263,7 @@ impl Heartbeats {
         }
         self.send_leave(now, network);
         if self.leaving.is_none()
-            && matches!(self.state, State::Joining | State::Member)
+            && matches!(self.state, HeartbeatState::Joining | HeartbeatState::Member)
             && let Err(error) = self.send_heartbeat(now, network)
         {
             self.fail(network, error);
@@ -419,9 +419,9 @@ impl Heartbeats {
         {
             self.identity.member_id = ByteString::from(&*id);
         }
-        let has_joined = std::mem::replace(&mut self.state, State::Member) == State::Joining;
+        let has_joined = std::mem::replace(&mut self.state, HeartbeatState::Member) == HeartbeatState::Joining;
         if std::mem::replace(&mut self.identity.generation, reply.epoch) != reply.epoch {
-            self.changes.push(Change::Advanced);
+            self.changes.push(MembershipChange::Advanced);
         }
         self.has_new_target |= has_joined;
         if let Some(target) = reply.assignment.filter(|target| *target != self.target) {
@@ -439,16 +439,16 @@ impl Heartbeats {
         match error.code() {
             Some(FencedInstanceId) => {
                 self.lose();
-                (self.state, self.is_known) = (State::Fenced, false);
+                (self.state, self.is_known) = (HeartbeatState::Fenced, false);
             }
             // In response to a join, a group that is not found is a group of another type.
-            Some(FencedMemberEpoch | UnknownMemberId | GroupIdNotFound) if self.state == State::Member => {
+            Some(FencedMemberEpoch | UnknownMemberId | GroupIdNotFound) if self.state == HeartbeatState::Member => {
                 self.lose();
                 self.retries.back_off(network, error);
             }
             _ => {
                 if !error.is_retriable() {
-                    self.changes.push(Change::Failed(error.clone()));
+                    self.changes.push(MembershipChange::Failed(error.clone()));
                 }
                 self.retries.fail(network, error);
             }

@@ -10,9 +10,9 @@
 use std::{collections::BTreeSet, time::Instant};
 
 use super::{
-    heartbeats::{Assignment, Heartbeats, State},
+    heartbeats::{Assignment, HeartbeatState, Heartbeats},
     identity::GroupMetadata,
-    membership::{Change, Interest, Membership},
+    membership::{Interest, Membership, MembershipChange},
     topic_names::TopicNames,
 };
 use crate::{
@@ -67,7 +67,7 @@ impl Membership for Incremental {
     }
 
     fn is_stable(&self) -> bool {
-        self.heartbeats.state() == State::Member
+        self.heartbeats.state() == HeartbeatState::Member
     }
 
     fn is_known(&self) -> bool {
@@ -79,7 +79,7 @@ impl Membership for Incremental {
     }
 
     fn is_fenced(&self) -> bool {
-        self.heartbeats.state() == State::Fenced
+        self.heartbeats.state() == HeartbeatState::Fenced
     }
 
     fn silence(&self, since: Instant) -> (Instant, Option<&Error>) {
@@ -89,9 +89,9 @@ impl Membership for Incremental {
         )
     }
 
-    fn take_changes(&mut self) -> Vec<Change> {
+    fn take_changes(&mut self) -> Vec<MembershipChange> {
         let changes = self.heartbeats.take_changes();
-        if changes.iter().any(|change| matches!(change, Change::Lost)) {
+        if changes.iter().any(|change| matches!(change, MembershipChange::Lost)) {
             (self.taken, self.owes_acknowledgement) = (None, false);
         }
         changes
@@ -128,7 +128,7 @@ impl Membership for Incremental {
 
     fn is_about_to_join(&self) -> bool {
         match self.has_topics() {
-            true => self.heartbeats.state() == State::Out,
+            true => self.heartbeats.state() == HeartbeatState::Out,
             false => self.is_known() && self.taken.as_ref().is_none_or(Assignment::is_empty),
         }
     }

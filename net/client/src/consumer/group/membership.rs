@@ -39,7 +39,7 @@ impl Interest {
 }
 
 /// What the membership tells the group.
-pub(crate) enum Change {
+pub(crate) enum MembershipChange {
     /// A rebalance has ended, and these are all partitions of this member.
     Assigned(BTreeSet<TopicPartition>),
     /// The member has a new epoch, and keeps its partitions in it.
@@ -74,7 +74,7 @@ pub(super) trait Membership: Send {
     /// time, and the last failure.
     fn silence(&self, since: Instant) -> (Instant, Option<&Error>);
 
-    fn take_changes(&mut self) -> Vec<Change>;
+    fn take_changes(&mut self) -> Vec<MembershipChange>;
 
     fn deadline(&self) -> Option<Instant>;
 
@@ -100,7 +100,7 @@ pub(super) trait Membership: Send {
     fn note_revocation(&mut self) {}
 
     /// Says that the consumer has exactly the last assignment, and asks for the next. This is for a
-    /// protocol whose assignments wait for the member, and do not come as a [`Change`].
+    /// protocol whose assignments wait for the member, and do not come as a [`MembershipChange`].
     fn reconcile(&mut self) -> Option<BTreeSet<TopicPartition>> {
         None
     }

@@ -32,7 +32,7 @@ use self::{
     heartbeats::Heartbeats,
     identity::NO_GENERATION,
     incremental::Incremental,
-    membership::{Change, Interest, Membership},
+    membership::{Interest, Membership, MembershipChange},
 };
 pub use self::{commits::CommitId, identity::GroupMetadata};
 use super::{
@@ -49,7 +49,7 @@ use crate::{
 
 /// The progress of a revocation.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum RevocationStep {
     RevocationAnnounced,
     RevocationDelivered,
     /// The application has released the partitions. Waits for the commits up to this one.
@@ -57,7 +57,7 @@ enum Step {
     LossAnnounced,
 }
 
-pub(super) struct Group {
+pub(super) struct ConsumerGroup {
     config: ConsumerConfig,
     member: Box<dyn Membership>,
     /// The identity for commits while the consumer assigns its partitions itself.
@@ -67,7 +67,7 @@ pub(super) struct Group {
     /// The member as of the last rebalance that ended, or in its latest epoch.
     assigned_as: Option<GroupMetadata>,
     /// The partitions that are being given up, in order.
-    giving_up: Option<(Vec<TopicPartition>, Step)>,
+    giving_up: Option<(Vec<TopicPartition>, RevocationStep)>,
     committed: Committed,
     commits: Commits,
     /// The automatic commit that is pending, and when the next is due.
@@ -88,7 +88,7 @@ pub(super) struct Group {
     error: Option<Error>,
 }
 
-impl Group {
+impl ConsumerGroup {
     pub(super) fn new(group: ByteString, config: ConsumerConfig, network: &mut Network) -> Self {
         let (coordinator, now) = (Coordinator { group: group.clone() }, network.now());
         Self {
@@ -188,7 +188,7 @@ impl Group {
         self.follow_member(network, reads);
         self.advance_commits(now, network, reads);
         if let Some((partitions, _)) = (self.giving_up)
-            .take_if(|(_, step)| matches!(step, Step::Committing(last) if self.commits.has_finished(*last)))
+            .take_if(|(_, step)| matches!(step, RevocationStep::Committing(last) if self.commits.has_finished(*last)))
         {
             reads.remove(|key| partitions.binary_search(key).is_ok());
             reads.watch_assigned(network);
@@ -270,11 +270,11 @@ impl Group {
         for change in self.member.take_changes() {
             reads.has_news = true;
             match change {
-                Change::Assigned(_) if self.is_closing => {}
-                Change::Assigned(partitions) => self.take_assignment(network, reads, partitions),
-                Change::Advanced => self.assigned_as = Some(self.member.identity().clone()),
-                Change::Lost => self.lose(reads),
-                Change::Failed(error) => _ = self.error.get_or_insert(error),
+                MembershipChange::Assigned(_) if self.is_closing => {}
+                MembershipChange::Assigned(partitions) => self.take_assignment(network, reads, partitions),
+                MembershipChange::Advanced => self.assigned_as = Some(self.member.identity().clone()),
+                MembershipChange::Lost => self.lose(reads),
+                MembershipChange::Failed(error) => _ = self.error.get_or_insert(error),
             }
         }
     }
@@ -304,21 +304,21 @@ impl Group {
         tracing::info!(group = %self.outsider.group_id, count = partitions.len(), "partitions are revoked");
         reads.set_ownership(&partitions, Ownership::Revoked);
         reads.announce(Event::Revoked(partitions.clone()));
-        self.giving_up = Some((partitions, Step::RevocationAnnounced));
+        self.giving_up = Some((partitions, RevocationStep::RevocationAnnounced));
     }
 
     fn lose(&mut self, reads: &mut Reads) {
         self.commits.fail_all(reads, &self.membership_lost());
         match self.giving_up.take() {
-            Some(announced @ (_, Step::LossAnnounced)) => return self.giving_up = Some(announced),
-            Some((released, Step::Committing(_))) => reads.remove(|key| released.binary_search(key).is_ok()),
+            Some(announced @ (_, RevocationStep::LossAnnounced)) => return self.giving_up = Some(announced),
+            Some((released, RevocationStep::Committing(_))) => reads.remove(|key| released.binary_search(key).is_ok()),
             _ => reads.withdraw_revocation(),
         }
         let partitions: Vec<_> = reads.assignment().cloned().collect();
         if !partitions.is_empty() {
             reads.set_ownership(&partitions, Ownership::Revoked);
             reads.announce(Event::Lost(partitions.clone()));
-            self.giving_up = Some((partitions, Step::LossAnnounced));
+            self.giving_up = Some((partitions, RevocationStep::LossAnnounced));
             self.note_loss();
         }
     }
@@ -352,17 +352,20 @@ impl Group {
 
     /// The application polls again, so it has dealt with a revocation that it was handed.
     pub(super) fn note_poll(&mut self, reads: &mut Reads) {
-        if let Some((partitions, _)) = self.giving_up.take_if(|(_, step)| *step == Step::RevocationDelivered) {
+        if let Some((partitions, _)) = self
+            .giving_up
+            .take_if(|(_, step)| *step == RevocationStep::RevocationDelivered)
+        {
             self.commit_processed(reads);
             reads.set_ownership(&partitions, Ownership::Released);
-            self.giving_up = Some((partitions, Step::Committing(self.commits.last_id())));
+            self.giving_up = Some((partitions, RevocationStep::Committing(self.commits.last_id())));
         }
     }
 
     /// The application is handed this event.
     pub(super) fn note_delivered<D>(&mut self, reads: &mut Reads, event: &Event<D>) {
         match (event, &mut self.giving_up) {
-            (Event::Revoked(_), Some((_, step))) => *step = Step::RevocationDelivered,
+            (Event::Revoked(_), Some((_, step))) => *step = RevocationStep::RevocationDelivered,
             (Event::Lost(_), _) => {
                 reads.remove(|_| true);
                 self.giving_up = None;
@@ -400,7 +403,7 @@ impl Group {
     }
 
     pub(super) fn commit(&mut self, reads: &Reads, mut offsets: Offsets) -> Result<CommitId, Error> {
-        if !offsets.is_empty() && matches!(self.giving_up, Some((_, Step::LossAnnounced))) {
+        if !offsets.is_empty() && matches!(self.giving_up, Some((_, RevocationStep::LossAnnounced))) {
             return Err(self.membership_lost());
         }
         for (key, position) in &mut offsets {

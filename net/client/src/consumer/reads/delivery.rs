@@ -46,12 +46,12 @@ impl Item {
 
 /// One queue for all partitions, so that responses are used up and freed in the order they came.
 #[derive(Default)]
-pub(super) struct Queue {
+pub(super) struct DeliveryQueue {
     items: VecDeque<(TopicPartition, Item)>,
     bytes: usize,
 }
 
-impl Queue {
+impl DeliveryQueue {
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -71,7 +71,7 @@ pub(super) struct Loan {
     partition: TopicPartition,
     /// The offset before which the application is done with the records.
     processed: i64,
-    /// For a batch that the handle hands out record by record: what `Shared::handed_out` last said.
+    /// For a batch that the handle hands out record by record: what `ConsumerShared::handed_out` last said.
     handed_out: Option<i64>,
     /// Whether the rest of the batch is no longer wanted.
     is_cut: bool,
@@ -134,7 +134,7 @@ impl Reads {
     }
 
     /// The next item of the queue. With `by_record`, a batch counts as handed out only as far as
-    /// `Shared::handed_out` says, and its rest must come back through [`Self::settle`].
+    /// `ConsumerShared::handed_out` says, and its rest must come back through [`Self::settle`].
     pub(crate) fn next_queued(&mut self, by_record: bool) -> Option<Result<Event<Batch>, Error>> {
         let (key, item) = self.queue.items.pop_front()?;
         self.queue.bytes -= item.bytes();

@@ -26,8 +26,8 @@ use bytestring::ByteString;
 use uuid::Uuid;
 
 use self::{
-    delivery::{Loan, Queue},
-    partition::{Cursor, Partition, Replica},
+    delivery::{DeliveryQueue, Loan},
+    partition::{Cursor, ReadPartition, Replica},
     watch::Watched,
 };
 pub(super) use self::{
@@ -40,7 +40,7 @@ use super::{
     config::ConsumerConfig,
     event::{Cause, Event},
     position::{Seek, TopicPartition},
-    shared::Shared,
+    shared::ConsumerShared,
 };
 use crate::{
     error::{ConsumeError, Error},
@@ -66,14 +66,14 @@ pub(super) struct Wanted {
 pub(super) struct Reads {
     config: ConsumerConfig,
     checks: Checks,
-    pub(super) shared: Arc<Shared>,
-    partitions: BTreeMap<TopicPartition, Partition>,
+    pub(super) shared: Arc<ConsumerShared>,
+    partitions: BTreeMap<TopicPartition, ReadPartition>,
     topics: BTreeMap<ByteString, Watched>,
     /// Whether every partition of the topics is read, also those that are added later.
     reads_all: bool,
     /// Whether the topics are those that the group assigns for a pattern.
     has_pattern: bool,
-    queue: Queue,
+    queue: DeliveryQueue,
     /// Events that go ahead of the queue.
     notices: VecDeque<Event<Batch>>,
     loan: Option<Loan>,
@@ -119,7 +119,7 @@ impl Reads {
             topics: BTreeMap::new(),
             reads_all: false,
             has_pattern: false,
-            queue: Queue::default(),
+            queue: DeliveryQueue::default(),
             notices: VecDeque::new(),
             loan: None,
             revision: 0,
@@ -267,7 +267,7 @@ impl Reads {
     pub(super) fn add(&mut self, key: TopicPartition, from: Seek) {
         self.partitions
             .entry(key.clone())
-            .or_insert_with(|| Partition::new(self.now));
+            .or_insert_with(|| ReadPartition::new(self.now));
         self.metadata_version = None;
         self.seek(&key, from);
     }
@@ -357,7 +357,7 @@ impl Reads {
 
     /// Gives a partition a new token, so that the responses that are in progress for it are
     /// ignored.
-    fn renew(&mut self, key: &TopicPartition) -> &mut Partition {
+    fn renew(&mut self, key: &TopicPartition) -> &mut ReadPartition {
         self.revision += 1;
         let partition = self.partitions.get_mut(key).expect("it is assigned");
         (partition.token, partition.is_asked) = (self.revision, false);

@@ -50,7 +50,7 @@ pub(super) enum Replica {
     OnlyLeader { until: Instant },
 }
 
-pub(super) struct Partition {
+pub(super) struct ReadPartition {
     pub(super) cursor: Cursor,
     /// Changes whenever responses to earlier requests must be ignored.
     pub(super) token: u64,
@@ -84,7 +84,7 @@ pub(super) struct Partition {
     pub(super) healthy_at: Instant,
 }
 
-impl Partition {
+impl ReadPartition {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             cursor: Cursor::Stopped,

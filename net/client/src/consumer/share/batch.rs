@@ -30,16 +30,16 @@ pub(super) struct Run {
 pub struct ShareBatch<T = Raw> {
     /// The record batches, which may also have records that other members hold.
     records: Batch<T>,
-    waiting: Waiting,
+    waiting: UndecidedOffsets,
 }
 
 /// The acquired offsets that have neither a lease nor a verdict.
-struct Waiting {
+struct UndecidedOffsets {
     claim: Arc<Claim>,
     runs: VecDeque<Run>,
 }
 
-impl Waiting {
+impl UndecidedOffsets {
     /// Gives a verdict on the offsets before `end`.
     fn settle_before(&mut self, end: i64, verdict: Verdict) {
         while let Some(run) = self.runs.front().filter(|run| run.offsets.start < end) {
@@ -68,7 +68,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for UndecidedOffsets {
     fn drop(&mut self) {
         self.settle_before(i64::MAX, Verdict::Return);
     }
@@ -77,7 +77,7 @@ impl Drop for Waiting {
 impl ShareBatch {
     /// The runs must be in order, and end within the record batches.
     pub(super) fn new(records: Batch, claim: Arc<Claim>, runs: VecDeque<Run>) -> Self {
-        let waiting = Waiting { claim, runs };
+        let waiting = UndecidedOffsets { claim, runs };
         Self { records, waiting }
     }
 }

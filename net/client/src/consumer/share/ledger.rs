@@ -22,7 +22,7 @@ use crate::{
         config::ConsumerConfig,
         frames,
         position::{Position, TopicPartition},
-        shared::Shared,
+        shared::ConsumerShared,
     },
     error::{ConsumeError, Error},
     isolation::Aborted,
@@ -112,14 +112,14 @@ impl Holding {
 }
 
 /// The first record of another type.
-struct Refusal {
+struct ForeignRecord {
     error: Error,
     repeat_at: Instant,
 }
 
-pub(super) struct Ledger {
+pub(super) struct ShareLedger {
     config: ConsumerConfig,
-    shared: Arc<Shared>,
+    shared: Arc<ConsumerShared>,
     pub(super) mailbox: Arc<Mailbox>,
     holdings: BTreeMap<u64, Holding>,
     last_claim: u64,
@@ -140,11 +140,11 @@ pub(super) struct Ledger {
     /// their deliveries.
     missing_feature: Option<Error>,
     /// The same for records of another type, until the application subscribes again.
-    refusal: Option<Refusal>,
+    refusal: Option<ForeignRecord>,
     pub(super) stats: ShareStats,
 }
 
-impl Ledger {
+impl ShareLedger {
     pub(super) fn new(config: ConsumerConfig, now: Instant) -> Self {
         Self {
             config,
@@ -343,7 +343,7 @@ impl Ledger {
             }
             // The stop comes before the release is sent, so no fetch can acquire the record again.
             if verdict == Verdict::Refuse {
-                self.refusal.get_or_insert_with(|| Refusal {
+                self.refusal.get_or_insert_with(|| ForeignRecord {
                     error: claim.refusal.get().expect("it is set before the verdict").clone(),
                     repeat_at: now + REFUSAL_PAUSE,
                 });

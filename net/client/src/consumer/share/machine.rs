@@ -12,16 +12,16 @@ use super::{
     batch::ShareBatch,
     config::ShareConfig,
     demand::Demand,
-    ledger::{FlushId, Ledger, ShareStats},
-    session::{Context, Order, Session},
+    ledger::{FlushId, ShareLedger, ShareStats},
+    session::{Context, Order, ShareSession},
     sources::Sources,
 };
 use crate::{
     consumer::{
         config::{ConsumerConfig, check_number},
         group::{
-            heartbeats::{Heartbeats, State},
-            membership::{Change, Interest},
+            heartbeats::{HeartbeatState, Heartbeats},
+            membership::{Interest, MembershipChange},
         },
         machine::check_topics,
         position::TopicPartition,
@@ -46,8 +46,8 @@ pub struct ShareMachine {
     member: Heartbeats,
     sources: Sources,
     /// By broker id.
-    sessions: BTreeMap<i32, Session>,
-    ledger: Ledger,
+    sessions: BTreeMap<i32, ShareSession>,
+    ledger: ShareLedger,
     demand: Demand,
     /// The broker that was last fetched from. The others come first when not all can be asked.
     last_asked: i32,
@@ -74,7 +74,7 @@ impl ShareMachine {
             member: Heartbeats::sharing(&mut network, config.group, config.rack),
             sources: Sources::default(),
             sessions: BTreeMap::new(),
-            ledger: Ledger::new(config.reading.clone(), now),
+            ledger: ShareLedger::new(config.reading.clone(), now),
             demand: Demand::new(config.max_records, config.work_ahead),
             last_asked: -1,
             next_check: now,
@@ -223,12 +223,12 @@ impl ShareMachine {
         if self.member.is_known() && (!has_work || self.is_closing && self.sessions.is_empty()) {
             self.member.leave(now);
             self.member.advance(now, &mut self.network);
-        } else if has_work && !self.is_closing && self.member.state() == State::Out {
+        } else if has_work && !self.is_closing && self.member.state() == HeartbeatState::Out {
             self.member.join();
             self.member.advance(now, &mut self.network);
         }
         for change in self.member.take_changes() {
-            if let Change::Failed(error) = change {
+            if let MembershipChange::Failed(error) = change {
                 self.sources.error.get_or_insert(error);
                 self.has_news = true;
             }
@@ -279,11 +279,11 @@ impl ShareMachine {
             let later = self.sources.leaders.range(broker.saturating_add(1)..);
             let (id, leader) = later.chain(&self.sources.leaders).next().expect("there are leaders");
             broker = *id;
-            let asked = self.sessions.values().map(Session::asked).sum();
+            let asked = self.sessions.values().map(ShareSession::asked).sum();
             let session = self
                 .sessions
                 .entry(broker)
-                .or_insert_with(|| Session::new(leader.route));
+                .or_insert_with(|| ShareSession::new(leader.route));
             let records = self.demand.share(leaders, asked);
             let is_due =
                 records > 0 && !leader.partitions.is_empty() && self.demand.is_open_after(session.answered_after);
@@ -314,7 +314,7 @@ impl ShareMachine {
         (self.next_check, self.has_news) = (now + CHECK.min(self.config.max_poll_interval / 4), true);
         let has_waited = std::mem::replace(&mut self.checked_polls, self.demand.empty_polls()) != self.checked_polls;
         let stalled = self.sources.check_progress(&mut self.network, &self.config, has_waited);
-        let is_joining = self.member.state() == State::Joining;
+        let is_joining = self.member.state() == HeartbeatState::Joining;
         // A share group gives every member a partition, unless it cannot store their state.
         let is_waiting = is_joining || (self.is_reading() && self.sources.is_empty() && !self.ledger.is_stopped());
         if !is_waiting {

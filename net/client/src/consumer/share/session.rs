@@ -24,7 +24,7 @@ use millrace_wire::kafka::{
 
 use super::{
     batch::Run,
-    ledger::{Acknowledgement, Acquired, FlushId, Ledger},
+    ledger::{Acknowledgement, Acquired, FlushId, ShareLedger},
     sources::{Key, Sources},
 };
 use crate::{
@@ -65,12 +65,12 @@ enum Sent {
 /// The parts of the machine that a session works with.
 pub(super) struct Context<'a> {
     pub(super) network: &'a mut Network,
-    pub(super) ledger: &'a mut Ledger,
+    pub(super) ledger: &'a mut ShareLedger,
     pub(super) sources: &'a mut Sources,
     pub(super) member: &'a GroupMetadata,
 }
 
-pub(super) struct Session {
+pub(super) struct ShareSession {
     route: Route,
     /// The epoch of the next request.
     epoch: i32,
@@ -83,7 +83,7 @@ pub(super) struct Session {
     pub(super) answered_after: u64,
 }
 
-impl Session {
+impl ShareSession {
     pub(super) fn new(route: Route) -> Self {
         Self {
             route,

@@ -30,7 +30,7 @@ pub(super) struct Leader {
     pub(super) partitions: BTreeMap<Key, TopicPartition>,
 }
 
-struct Source {
+struct SharedPartition {
     partition: TopicPartition,
     route: Option<Route>,
     retries: Retries,
@@ -42,7 +42,7 @@ struct Source {
 
 #[derive(Default)]
 pub(super) struct Sources {
-    all: BTreeMap<Key, Source>,
+    all: BTreeMap<Key, SharedPartition>,
     /// By broker id.
     pub(super) leaders: BTreeMap<i32, Leader>,
     /// The metadata version that this follows from; `None` if it must be worked out again.
@@ -98,7 +98,7 @@ impl Sources {
                     .ok()
                     .and_then(|index| topic.partitions.get(index));
                 let route = known.and_then(|known| known.route(Lane::Fetch));
-                let mut source = earlier.remove(&(topic.id, index)).unwrap_or_else(|| Source {
+                let mut source = earlier.remove(&(topic.id, index)).unwrap_or_else(|| SharedPartition {
                     partition: TopicPartition::new(topic.name.clone(), index),
                     route,
                     retries: Retries::default(),

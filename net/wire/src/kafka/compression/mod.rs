@@ -98,14 +98,14 @@ pub struct Unpacker {
 /// A batch that is being unpacked.
 pub struct Unpacking<'a> {
     codec: i16,
-    source: Source<'a>,
+    source: Decompressing<'a>,
     out: &'a mut Vec<u8>,
     has_failed: &'a mut bool,
     left: usize,
     limit: usize,
 }
 
-enum Source<'a> {
+enum Decompressing<'a> {
     #[cfg(feature = "gzip")]
     Gzip(Box<flate2::bufread::MultiGzDecoder<&'a [u8]>>),
     /// `None` after the end of the frame.
@@ -131,7 +131,7 @@ enum Source<'a> {
     None(&'a std::convert::Infallible),
 }
 
-impl Source<'_> {
+impl Decompressing<'_> {
     /// Whether it fills a buffer of any size. Snappy's pieces come out whole.
     fn is_streaming(&self) -> bool {
         #[cfg(feature = "snappy")]
@@ -163,18 +163,18 @@ impl Unpacker {
         let failed = |e: io::Error| CompressionError::codec(codec, e);
         let source = match codec {
             #[cfg(feature = "gzip")]
-            1 => Source::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(packed))),
+            1 => Decompressing::Gzip(Box::new(flate2::bufread::MultiGzDecoder::new(packed))),
             #[cfg(feature = "snappy")]
             2 => {
                 let rest = packed.strip_prefix(SNAPPY_JAVA).and_then(|r| r.get(8..));
-                Source::Snappy {
+                Decompressing::Snappy {
                     decoder: &mut self.snappy,
                     packed: rest.unwrap_or(packed),
                     framed: rest.is_some(),
                 }
             }
             #[cfg(feature = "lz4")]
-            3 => Source::Lz4(Some(lz4::Decoder::new(packed).map_err(failed)?)),
+            3 => Decompressing::Lz4(Some(lz4::Decoder::new(packed).map_err(failed)?)),
             #[cfg(feature = "zstd")]
             4 => {
                 let decoder = match &mut self.zstd {
@@ -190,7 +190,7 @@ impl Unpacker {
                 decoder
                     .set_parameter(DParameter::WindowLogMax(log.min(ZSTD_WINDOW_LOG_MAX)))
                     .map_err(failed)?;
-                Source::Zstd {
+                Decompressing::Zstd {
                     decoder,
                     packed,
                     whole: false,
@@ -223,19 +223,19 @@ impl Unpacking<'_> {
         let unpacked: usize = loop {
             break match &mut self.source {
                 #[cfg(feature = "gzip")]
-                Source::Gzip(reader) => read_some(reader, self.out).map_err(failed)?,
+                Decompressing::Gzip(reader) => read_some(reader, self.out).map_err(failed)?,
                 #[cfg(feature = "lz4")]
-                Source::Lz4(reader) => unpack_lz4(reader, self.out).map_err(failed)?,
+                Decompressing::Lz4(reader) => unpack_lz4(reader, self.out).map_err(failed)?,
                 #[cfg(feature = "zstd")]
-                Source::Zstd { decoder, packed, whole } => {
+                Decompressing::Zstd { decoder, packed, whole } => {
                     let unpacked = unpack_zstd(decoder, packed, whole, self.out);
                     *self.has_failed |= unpacked.is_err();
                     unpacked.map_err(failed)?
                 }
                 #[cfg(feature = "snappy")]
-                Source::Snappy { packed: [], .. } => 0,
+                Decompressing::Snappy { packed: [], .. } => 0,
                 #[cfg(feature = "snappy")]
-                Source::Snappy {
+                Decompressing::Snappy {
                     decoder,
                     packed,
                     framed,
@@ -259,7 +259,7 @@ impl Unpacking<'_> {
                     unpacked
                 }
                 #[cfg(not(any(feature = "gzip", feature = "snappy", feature = "lz4", feature = "zstd")))]
-                Source::None(never) => match **never {},
+                Decompressing::None(never) => match **never {},
             };
         };
         self.left = self.left.checked_sub(unpacked).ok_or(too_large)?;

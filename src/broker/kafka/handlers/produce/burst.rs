@@ -5,7 +5,7 @@ use std::{pin::pin, rc::Rc, sync::Arc, time::Duration};
 use futures_lite::future;
 use millrace_engine::PartitionKey;
 
-use super::{Appended, Outcome, Prepared, Progress};
+use super::{Appended, BurstProgress, Prepared, ProduceOutcome};
 use crate::{
     kafka::{limits::request_memory::RequestPermit, service::Service},
     node::services::NodePlatform,
@@ -27,7 +27,7 @@ pub(crate) async fn append(
     service: &Rc<Service<impl NodePlatform>>,
     mut prepared: Prepared,
     held: RequestPermit,
-) -> Outcome {
+) -> ProduceOutcome {
     let mut held = Some(held);
     let results = Burst::of([&mut prepared]).append(service, || drop(held.take())).await;
     prepared.finish(&mut results.into_iter())
@@ -35,7 +35,7 @@ pub(crate) async fn append(
 
 /// What decides which requests of a connection are appended together.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Kind {
+pub(crate) struct BurstKind {
     /// `None` unless one shard has all its partitions.
     pub shard: Option<usize>,
     pub wait: Wait,
@@ -53,7 +53,7 @@ pub(crate) enum Awaited {
     Other,
 }
 
-impl Kind {
+impl BurstKind {
     /// The responses of a burst are ready together, so its requests must wait for the same things.
     pub(crate) fn shares_burst_with(&self, other: &Self) -> bool {
         (self.shard, self.wait, self.awaited) == (other.shard, other.wait, other.awaited)
@@ -68,7 +68,7 @@ impl Kind {
     }
 }
 
-/// The appends of requests that [share a burst](Kind::shares_burst_with). They have one user, since a login waits for
+/// The appends of requests that [share a burst](BurstKind::shares_burst_with). They have one user, since a login waits for
 /// all earlier responses.
 pub(crate) struct Burst {
     appends: Vec<(usize, Append)>,
@@ -77,7 +77,7 @@ pub(crate) struct Burst {
     adds_partitions: bool,
     /// Other nodes may be slow, and the responses take little memory.
     gives_back: bool,
-    progress: Arc<Progress>,
+    progress: Arc<BurstProgress>,
 }
 
 impl Burst {
@@ -140,9 +140,9 @@ impl Burst {
 }
 
 impl Prepared {
-    pub(crate) fn kind(&self) -> Kind {
+    pub(crate) fn kind(&self) -> BurstKind {
         let first = self.appends.first().map(|(shard, _)| *shard);
-        Kind {
+        BurstKind {
             shard: first.filter(|first| self.appends.iter().all(|(shard, _)| shard == first)),
             wait: self.wait,
             awaited: match &self.appends[..] {

@@ -40,7 +40,7 @@ use crate::{
         service::{Peer, Service, Unappended, idle},
     },
     node::services::NodePlatform,
-    partitions::{Acked, Append, Wait, append::Client},
+    partitions::{Acked, Append, Wait, append::AppendingClient},
     replication::kept_frames,
     router::Stopping,
     shard::{
@@ -55,7 +55,7 @@ use crate::{
 const NAMED_MIN: usize = 100;
 
 /// Response to a request.
-pub(crate) enum Outcome {
+pub(crate) enum ProduceOutcome {
     /// A response.
     Answer(ProduceResponse),
     /// None, for `acks=0`.
@@ -86,7 +86,7 @@ pub(crate) struct Prepared {
     /// See [`forgive_reused_sequences`](Self::forgive_reused_sequences).
     forgives_reuse: bool,
     /// The first request of a burst gives its own to the burst.
-    progress: Option<Progress>,
+    progress: Option<BurstProgress>,
     _passed: Passed,
 }
 
@@ -196,7 +196,7 @@ pub(crate) async fn prepare(
             Wait::InSync(wait.min(idle::wait_max(service)))
         }
     };
-    let progress = Progress {
+    let progress = BurstProgress {
         user: peer.access.principal(),
         // A copy: a part of the request's frame would keep all of it.
         transactional_id: request.transactional_id.as_deref().map(Box::from),
@@ -261,7 +261,7 @@ fn names(request: &ProduceRequest, version: i16, view: &View, key: PartitionKey)
 }
 
 /// What the shards that append the batches of a burst share with its connection.
-struct Progress {
+struct BurstProgress {
     user: Arc<str>,
     transactional_id: Option<Box<str>>,
     /// The held-back batches of the whole connection.
@@ -270,7 +270,7 @@ struct Progress {
     wait: Wait,
 }
 
-impl Client for Progress {
+impl AppendingClient for BurstProgress {
     fn user(&self) -> Option<&str> {
         Some(&self.user)
     }
@@ -317,7 +317,7 @@ impl Prepared {
     }
 
     /// Takes the results of its appends from those of its burst.
-    pub(crate) fn finish(mut self, results: &mut impl Iterator<Item = Appended>) -> Outcome {
+    pub(crate) fn finish(mut self, results: &mut impl Iterator<Item = Appended>) -> ProduceOutcome {
         let mut failed = false;
         for response in self
             .responses
@@ -349,9 +349,9 @@ impl Prepared {
             failed |= response.error_code != 0;
         }
         match (self.acks, failed) {
-            (0, false) => Outcome::Silent,
-            (0, true) => Outcome::Close,
-            _ => Outcome::Answer(ProduceResponse {
+            (0, false) => ProduceOutcome::Silent,
+            (0, true) => ProduceOutcome::Close,
+            _ => ProduceOutcome::Answer(ProduceResponse {
                 responses: self.responses,
                 throttle_time_ms: self.throttle_ms,
                 ..Default::default()

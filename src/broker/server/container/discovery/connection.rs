@@ -10,24 +10,24 @@ use std::{
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Reads and writes fail with [`ErrorKind::TimedOut`] at a deadline, however the bytes are spread over time.
-pub(super) struct Connection {
+pub(super) struct DeadlineStream {
     stream: TcpStream,
     deadline: Instant,
 }
 
 /// Tries each address of HOST:PORT.
-pub(super) fn connect(server: &str) -> io::Result<Connection> {
+pub(super) fn connect(server: &str) -> io::Result<DeadlineStream> {
     let mut failure = io::Error::other("its name has no address");
     for address in server.to_socket_addrs()? {
         match TcpStream::connect_timeout(&address, TIMEOUT) {
-            Ok(stream) => return Ok(Connection::new(stream, TIMEOUT)),
+            Ok(stream) => return Ok(DeadlineStream::new(stream, TIMEOUT)),
             Err(error) => failure = error,
         }
     }
     Err(failure)
 }
 
-impl Connection {
+impl DeadlineStream {
     pub(super) fn new(stream: TcpStream, time: Duration) -> Self {
         let deadline = Instant::now() + time;
         Self { stream, deadline }
@@ -46,14 +46,14 @@ impl Connection {
     }
 }
 
-impl Read for Connection {
+impl Read for DeadlineStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.stream.set_read_timeout(self.time_left()?)?;
         self.stream.read(buffer).map_err(name_timeout)
     }
 }
 
-impl Write for Connection {
+impl Write for DeadlineStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.stream.set_write_timeout(self.time_left()?)?;
         self.stream.write(bytes).map_err(name_timeout)

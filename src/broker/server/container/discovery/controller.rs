@@ -14,8 +14,8 @@ use std::{
 use millrace_net::text;
 
 use super::{
-    connection::{self, Connection, connect},
-    roster::{BYTES_MAX, ENTRY_BYTES_MAX, Entry, Roster, Twin},
+    connection::{self, DeadlineStream, connect},
+    roster::{BYTES_MAX, ENTRY_BYTES_MAX, Roster, RosterLine, Twin},
 };
 use crate::{data_dir::identity, peers::credentials::replace};
 
@@ -29,7 +29,7 @@ const FILE: &str = "brokers";
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the list after [`Roster::enter`]. `None` if the voter is a whole node.
-pub(super) fn enter(voter: &str, entry: &Entry, twin: Twin) -> io::Result<Option<Roster>> {
+pub(super) fn enter(voter: &str, entry: &RosterLine, twin: Twin) -> io::Result<Option<Roster>> {
     let mut stream = connect(voter)?;
     let mut greeting = [0; GREETING.len()];
     match stream.read_exact(&mut greeting) {
@@ -58,7 +58,7 @@ pub(super) fn enter(voter: &str, entry: &Entry, twin: Twin) -> io::Result<Option
 /// Silence proves nothing, since a paused controller is silent too. A whole node's TCP port
 /// ([`hold`](crate::node::liveness::hold)) closes a connection that has sent a line, at the latest when it accepts the
 /// next one, and holds that one. A controller that ends closes both.
-fn check_whole_node(voter: &str, mut silent: Connection) -> io::Result<()> {
+fn check_whole_node(voter: &str, mut silent: DeadlineStream) -> io::Result<()> {
     silent.allow(connection::TIMEOUT);
     silent.write_all(b"\n")?;
     let mut next = connect(voter)?;
@@ -119,13 +119,13 @@ pub(super) fn serve(listen: &str, dir: &Path) -> io::Result<()> {
 }
 
 struct EntryRequest {
-    stream: Connection,
-    entry: Entry,
+    stream: DeadlineStream,
+    entry: RosterLine,
     twin: Twin,
 }
 
 fn ask(stream: TcpStream) -> io::Result<EntryRequest> {
-    let mut stream = Connection::new(stream, TIMEOUT);
+    let mut stream = DeadlineStream::new(stream, TIMEOUT);
     stream.write_all(GREETING)?;
     let mut line = String::new();
     BufReader::new((&mut stream).take(1 + ENTRY_BYTES_MAX as u64)).read_line(&mut line)?;

@@ -4,7 +4,7 @@ use std::io;
 
 use super::{
     controller,
-    roster::{Entry, Roster, Twin},
+    roster::{Roster, RosterLine, Twin},
     zookeeper::ZooKeeper,
 };
 use crate::config::container_tasks::Directory;
@@ -27,7 +27,7 @@ impl DirectoryClient {
     }
 
     /// Returns the list after [`Roster::enter`]; `None` if the voters are whole nodes, which need no list.
-    pub(super) fn enter(&mut self, entry: &Entry, twin: Twin) -> io::Result<Option<Roster>> {
+    pub(super) fn enter(&mut self, entry: &RosterLine, twin: Twin) -> io::Result<Option<Roster>> {
         match self {
             Self::ZooKeeper(zookeeper) => zookeeper.enter(entry, twin).map(Some),
             Self::Voter(address) => controller::enter(address, entry, twin),

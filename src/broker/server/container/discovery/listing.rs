@@ -14,7 +14,7 @@ use std::{
 use super::{
     connection,
     directory::{DirectoryClient, name},
-    roster::{Entry, State, Twin},
+    roster::{JoinState, RosterLine, Twin},
 };
 use crate::{
     config::container_tasks::{Directory, Discovery, Standing},
@@ -37,7 +37,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// A broker that keeps its entry in a directory.
 pub(in crate::server) struct Listing {
     pub(super) discovery: Discovery,
-    pub(super) own: Entry,
+    pub(super) own: RosterLine,
     /// The file [`DISCOVERED`](crate::config::container_tasks::DISCOVERED), while the cluster may not know this broker's
     /// address.
     pub(super) outdated_mark: Option<PathBuf>,
@@ -49,7 +49,7 @@ pub(super) enum ListCheck {
     /// The voters are whole nodes.
     NoList,
     /// This broker has another cluster.
-    Stranger(Entry),
+    Stranger(RosterLine),
 }
 
 impl Listing {
@@ -81,7 +81,7 @@ impl Listing {
         while self.own.cluster.is_none() {
             thread::sleep(PAUSE);
             if is_ready() {
-                self.own.state = State::Member;
+                self.own.state = JoinState::Member;
                 self.own.cluster = identity::cluster_id(&shared.data_dir);
             }
         }
@@ -123,7 +123,7 @@ impl Listing {
                 Ok(ListCheck::NoList) => false,
                 Err(error) => {
                     tracing::debug!(%error, "cannot reach {}", name(directory));
-                    let is_expected = first_listed.is_some() || self.own.state == State::Member;
+                    let is_expected = first_listed.is_some() || self.own.state == JoinState::Member;
                     if is_expected && !std::mem::replace(&mut is_missed, true) {
                         tracing::warn!(
                             %error,
@@ -149,13 +149,13 @@ impl Listing {
         Ok(stranger.cloned().map_or(ListCheck::Listed, ListCheck::Stranger))
     }
 
-    pub(super) fn refusal(&self, other: &Entry) -> ServeError {
+    pub(super) fn refusal(&self, other: &RosterLine) -> ServeError {
         let remedy = if other.id == self.own.id {
             "That broker runs: give each broker its own id"
         } else if self.discovery.standing == Standing::Alone {
             "To form one cluster the nodes need addresses other than loopback, and with TLS, SASL or ACLs certificates: \
              see \"Three nodes\" in docs/guides/containers.md"
-        } else if other.state == State::Alone {
+        } else if other.state == JoinState::Alone {
             "That broker runs alone, and admits no other: see \"ZooKeeper and separate controllers\" in \
              docs/guides/containers.md"
         } else {
@@ -163,7 +163,7 @@ impl Listing {
              stop the other, and empty its volumes and that of the list"
         };
         let reading = match self.own.state {
-            State::Alone => ". To serve this broker's records apart, remove KAFKA_ZOOKEEPER_CONNECT",
+            JoinState::Alone => ". To serve this broker's records apart, remove KAFKA_ZOOKEEPER_CONNECT",
             _ => "",
         };
         let directory = name(&self.discovery.directory);
@@ -173,7 +173,7 @@ impl Listing {
     }
 }
 
-fn tell_of_other(directory: &Directory, other: &Entry) {
+fn tell_of_other(directory: &Directory, other: &RosterLine) {
     tracing::error!(
         %other,
         "{} lists another cluster, which does not share this one's topics. If its brokers keep running, copy the \

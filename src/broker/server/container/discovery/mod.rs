@@ -29,7 +29,7 @@ pub(in crate::server) use self::local::claim_zookeeper;
 use self::{
     directory::{DirectoryClient, name},
     listing::{ARRIVING, ListCheck, Listing},
-    roster::{Entry, State, Step, Twin},
+    roster::{JoinState, JoinStep, RosterLine, Twin},
 };
 use crate::{
     config::{
@@ -63,13 +63,13 @@ pub(in crate::server) fn find_peers(
     let mark = Path::new(settings.get("data.dir")).join(DISCOVERED);
     let write_mark =
         |text: &str| fs::write(&mark, text).map_err(|error| ServeError::Host(format!("{}: {error}", mark.display())));
-    let mut own = Entry {
+    let mut own = RosterLine {
         id: identity.node_id.0,
         address: discovery.address.clone(),
         state: match discovery.standing {
-            _ if !identity.is_new => State::Member,
-            Standing::Joins => State::Joining,
-            Standing::Alone | Standing::MayBeAlone | Standing::OneOfSeveral => State::New,
+            _ if !identity.is_new => JoinState::Member,
+            Standing::Joins => JoinState::Joining,
+            Standing::Alone | Standing::MayBeAlone | Standing::OneOfSeveral => JoinState::New,
         },
         cluster: (!identity.is_new).then(|| identity.cluster_id.clone()),
     };
@@ -97,7 +97,7 @@ pub(in crate::server) fn find_peers(
         settings.set_host_default("cluster.listen", &discovery.listen);
     } else {
         tracing::warn!("zookeeper.connect joins this broker with no other: it runs alone");
-        own.state = State::Alone;
+        own.state = JoinState::Alone;
         own.cluster = Some(identity.cluster_id.clone());
     }
     let listing = Listing {
@@ -120,7 +120,7 @@ fn until_signal<T>(wait: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
 
 /// Returns the other members for `peers`, since they may have moved too. Of two members that have moved, the later one
 /// finds the earlier one in the list, and calls it.
-fn wait_for_addresses(discovery: &Discovery, own: &Entry) -> Vec<String> {
+fn wait_for_addresses(discovery: &Discovery, own: &RosterLine) -> Vec<String> {
     let started = Instant::now();
     tracing::info!(
         "this broker has a new address, and asks {} for those of the others",
@@ -143,7 +143,7 @@ fn wait_for_addresses(discovery: &Discovery, own: &Entry) -> Vec<String> {
 /// Enters a broker that runs alone with a new folder. It must not serve before it knows that there is no other cluster.
 fn enter_alone(listing: &Listing) -> Result<(), ServeError> {
     let directory = &listing.discovery.directory;
-    let mut waiting = Waiting::new(&listing.discovery);
+    let mut waiting = DirectoryWait::new(&listing.discovery);
     let mut client = DirectoryClient::new(directory);
     let checked = until_signal(|| {
         loop {
@@ -160,13 +160,13 @@ fn enter_alone(listing: &Listing) -> Result<(), ServeError> {
 }
 
 /// A new broker's wait for its directory.
-struct Waiting {
+struct DirectoryWait {
     started: Instant,
     patience: Duration,
     told: Instant,
 }
 
-impl Waiting {
+impl DirectoryWait {
     fn new(discovery: &Discovery) -> Self {
         let now = Instant::now();
         Self {
@@ -190,8 +190,8 @@ impl Waiting {
 }
 
 /// Returns the other nodes for `peers`.
-fn poll(discovery: &Discovery, mut own: Entry) -> io::Result<Vec<String>> {
-    let mut waiting = Waiting::new(discovery);
+fn poll(discovery: &Discovery, mut own: RosterLine) -> io::Result<Vec<String>> {
+    let mut waiting = DirectoryWait::new(discovery);
     let mut first_answer = None;
     let mut client = DirectoryClient::new(&discovery.directory);
     loop {
@@ -200,8 +200,8 @@ fn poll(discovery: &Discovery, mut own: Entry) -> io::Result<Vec<String>> {
             (Ok(Some(roster)), _) => {
                 let has_waited = first_answer.get_or_insert_with(Instant::now).elapsed() > ARRIVING;
                 match roster.step(&own, |member| connection::connect(&member.address).is_ok()) {
-                    Step::Join(peers) => return Ok(peers),
-                    Step::Found => {
+                    JoinStep::Join(peers) => return Ok(peers),
+                    JoinStep::Found => {
                         tracing::warn!(
                             "{} lists no broker with data, so this broker founds an empty cluster. If a cluster \
                              exists, that list was lost: stop this broker, empty its volume and that of the list, and \
@@ -210,27 +210,27 @@ fn poll(discovery: &Discovery, mut own: Entry) -> io::Result<Vec<String>> {
                         );
                         return Ok(Vec::new());
                     }
-                    Step::Claim if has_waited && own.state == State::New => {
-                        own.state = State::Founding;
+                    JoinStep::Claim if has_waited && own.state == JoinState::New => {
+                        own.state = JoinState::Founding;
                         continue;
                     }
-                    Step::Alone(peer) => {
+                    JoinStep::Alone(peer) => {
                         return Err(io::Error::other(format!(
                             "the broker {peer} has run alone, and admits no other. Start all brokers and ZooKeeper \
                              with empty volumes, or mirror that broker to a new cluster with its own ZooKeeper. If \
                              that broker is gone for good, empty only ZooKeeper's volume"
                         )));
                     }
-                    Step::Claim => "members may still be starting".to_owned(),
-                    Step::Wait(peers) => format!(
+                    JoinStep::Claim => "members may still be starting".to_owned(),
+                    JoinStep::Wait(peers) => format!(
                         "start {}. If those nodes are gone for good, give ZooKeeper or the controllers empty volumes",
                         peers.join(", ")
                     ),
-                    Step::NoFounder if is_late => {
+                    JoinStep::NoFounder if is_late => {
                         return Err(io::Error::other("it lists no broker with the id 0 or 1"));
                     }
-                    Step::NoFounder => "the broker with the id 0 or 1 founds it".to_owned(),
-                    Step::Duplicate(address) => {
+                    JoinStep::NoFounder => "the broker with the id 0 or 1 founds it".to_owned(),
+                    JoinStep::Duplicate(address) => {
                         let reason = format!("the broker at {address} has this id too, and each needs its own");
                         return Err(io::Error::other(reason));
                     }

@@ -15,7 +15,7 @@ pub(super) const ENTRY_BYTES_MAX: usize = 330;
 pub(super) const BYTES_MAX: usize = ENTRIES_MAX * ENTRY_BYTES_MAX;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum State {
+pub(super) enum JoinState {
     /// Its folder is new, and it may found a cluster.
     New,
     /// Its folder is new, and it founds the cluster. A broker asks for this state, and the list grants it to one.
@@ -28,24 +28,24 @@ pub(super) enum State {
     Alone,
 }
 
-const STATES: [(State, &str); 5] = [
-    (State::New, "new"),
-    (State::Joining, "joining"),
-    (State::Founding, "founding"),
-    (State::Member, "member"),
-    (State::Alone, "alone"),
+const STATES: [(JoinState, &str); 5] = [
+    (JoinState::New, "new"),
+    (JoinState::Joining, "joining"),
+    (JoinState::Founding, "founding"),
+    (JoinState::Member, "member"),
+    (JoinState::Alone, "alone"),
 ];
 
 /// As text, `ID@HOST:PORT STATE`, and a member's cluster after a further space.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct Entry {
+pub(super) struct RosterLine {
     pub(super) id: i32,
     pub(super) address: String,
-    pub(super) state: State,
+    pub(super) state: JoinState,
     pub(super) cluster: Option<String>,
 }
 
-impl Entry {
+impl RosterLine {
     /// Its element of `peers`.
     pub(super) fn peer(&self) -> String {
         format!("{}@{}", self.id, self.address)
@@ -56,7 +56,7 @@ impl Entry {
     }
 
     pub(super) fn has_data(&self) -> bool {
-        matches!(self.state, State::Member | State::Alone)
+        matches!(self.state, JoinState::Member | JoinState::Alone)
     }
 
     fn read(line: &str) -> Option<Self> {
@@ -81,7 +81,7 @@ impl Entry {
     }
 }
 
-impl FromStr for Entry {
+impl FromStr for RosterLine {
     type Err = io::Error;
 
     fn from_str(line: &str) -> io::Result<Self> {
@@ -89,7 +89,7 @@ impl FromStr for Entry {
     }
 }
 
-impl fmt::Display for Entry {
+impl fmt::Display for RosterLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (_, word) = STATES
             .iter()
@@ -110,11 +110,11 @@ pub(super) enum Twin {
 
 /// In the order of their first arrival. As text, a line for each.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub(super) struct Roster(Vec<Entry>);
+pub(super) struct Roster(Vec<RosterLine>);
 
 /// What a broker with a new folder does.
 #[derive(PartialEq, Eq, Debug)]
-pub(super) enum Step {
+pub(super) enum JoinStep {
     Found,
     /// Asks for [`State::Founding`].
     Claim,
@@ -132,7 +132,7 @@ pub(super) enum Step {
 
 impl Roster {
     /// Leaves the list unchanged if the entry has data, and a [`stranger`](Self::stranger) would remain.
-    pub(super) fn enter(&mut self, entry: &Entry, twin: Twin) -> io::Result<()> {
+    pub(super) fn enter(&mut self, entry: &RosterLine, twin: Twin) -> io::Result<()> {
         let founders = self.founders();
         let clusters = self.clusters();
         self.put(entry.clone(), twin)?;
@@ -142,7 +142,7 @@ impl Roster {
     }
 
     fn founders(&self) -> usize {
-        self.0.iter().filter(|entry| entry.state == State::Founding).count()
+        self.0.iter().filter(|entry| entry.state == JoinState::Founding).count()
     }
 
     fn clusters(&self) -> usize {
@@ -150,22 +150,22 @@ impl Roster {
         with_data.map(|entry| &entry.cluster).collect::<BTreeSet<_>>().len()
     }
 
-    fn put(&mut self, mut entry: Entry, twin: Twin) -> io::Result<()> {
+    fn put(&mut self, mut entry: RosterLine, twin: Twin) -> io::Result<()> {
         if entry.has_data() {
-            let is_replaced = |other: &Entry| other.id == entry.id && twin == Twin::Replace;
+            let is_replaced = |other: &RosterLine| other.id == entry.id && twin == Twin::Replace;
             if self.stranger(&entry).is_some_and(|other| !is_replaced(other)) {
                 return Ok(());
             }
             self.0
                 .retain(|other| other.id != entry.id || other.address == entry.address);
         }
-        let is_ahead = |other: &Entry| match other.state {
-            State::Founding | State::Alone => !other.is_same_node(&entry),
-            State::Member => other.id != entry.id,
-            State::New | State::Joining => false,
+        let is_ahead = |other: &RosterLine| match other.state {
+            JoinState::Founding | JoinState::Alone => !other.is_same_node(&entry),
+            JoinState::Member => other.id != entry.id,
+            JoinState::New | JoinState::Joining => false,
         };
-        if entry.state == State::Founding && self.0.iter().any(is_ahead) {
-            entry.state = State::New;
+        if entry.state == JoinState::Founding && self.0.iter().any(is_ahead) {
+            entry.state = JoinState::New;
         }
         match self.0.iter().position(|other| other.is_same_node(&entry)) {
             Some(index) => self.0[index] = entry,
@@ -181,40 +181,41 @@ impl Roster {
 
     /// `runs` tells whether a member's port accepts connections. A member that does not run may return with the
     /// cluster's data, or with a new folder.
-    pub(super) fn step(&self, own: &Entry, runs: impl Fn(&Entry) -> bool) -> Step {
-        let members = self.0.iter().filter(|entry| entry.state == State::Member);
+    pub(super) fn step(&self, own: &RosterLine, runs: impl Fn(&RosterLine) -> bool) -> JoinStep {
+        let members = self.0.iter().filter(|entry| entry.state == JoinState::Member);
         let (twins, members): (Vec<_>, Vec<_>) = members.partition(|member| member.id == own.id);
         if let Some(twin) = twins.into_iter().find(|twin| runs(twin)) {
-            return Step::Duplicate(twin.address.clone());
+            return JoinStep::Duplicate(twin.address.clone());
         }
         let peers = Vec::from_iter(members.iter().map(|member| member.peer()));
         if members.iter().any(|member| runs(member)) {
-            return Step::Join(peers);
+            return JoinStep::Join(peers);
         }
         if !peers.is_empty() {
-            return Step::Wait(peers);
+            return JoinStep::Wait(peers);
         }
-        if let Some(lone) = self.0.iter().find(|entry| entry.state == State::Alone) {
-            return Step::Alone(lone.peer());
+        if let Some(lone) = self.0.iter().find(|entry| entry.state == JoinState::Alone) {
+            return JoinStep::Alone(lone.peer());
         }
-        match self.0.iter().find(|entry| entry.state == State::Founding) {
-            Some(founder) if founder.is_same_node(own) => Step::Found,
-            Some(founder) => Step::Wait(vec![founder.peer()]),
-            None if own.state == State::Joining => Step::NoFounder,
-            None => Step::Claim,
+        match self.0.iter().find(|entry| entry.state == JoinState::Founding) {
+            Some(founder) if founder.is_same_node(own) => JoinStep::Found,
+            Some(founder) => JoinStep::Wait(vec![founder.peer()]),
+            None if own.state == JoinState::Joining => JoinStep::NoFounder,
+            None => JoinStep::Claim,
         }
     }
 
     /// The other members of the cluster of `own`, as elements of `peers`.
-    pub(super) fn fellows(&self, own: &Entry) -> Vec<String> {
-        let is_fellow =
-            |entry: &&Entry| entry.state == State::Member && entry.cluster == own.cluster && entry.id != own.id;
-        self.0.iter().filter(is_fellow).map(Entry::peer).collect()
+    pub(super) fn fellows(&self, own: &RosterLine) -> Vec<String> {
+        let is_fellow = |entry: &&RosterLine| {
+            entry.state == JoinState::Member && entry.cluster == own.cluster && entry.id != own.id
+        };
+        self.0.iter().filter(is_fellow).map(RosterLine::peer).collect()
     }
 
     /// A broker with the data of another cluster than that of `own`. It has the id of `own` only if all such brokers do.
-    pub(super) fn stranger(&self, own: &Entry) -> Option<&Entry> {
-        let is_stranger = |entry: &&Entry| entry.has_data() && entry.cluster != own.cluster;
+    pub(super) fn stranger(&self, own: &RosterLine) -> Option<&RosterLine> {
+        let is_stranger = |entry: &&RosterLine| entry.has_data() && entry.cluster != own.cluster;
         self.0.iter().filter(is_stranger).min_by_key(|entry| entry.id == own.id)
     }
 }
@@ -241,26 +242,34 @@ mod tests {
     fn one_broker_founds_the_cluster_and_only_without_members() {
         let peers = |peer: &str| vec![peer.to_owned()];
         for (listed, own, step) in [
-            ("", "2@b:1 new", Step::Claim),
-            ("3@c:1 new", "2@b:1 new", Step::Claim),
-            ("3@c:1 joining\n1@a:1 new", "2@b:1 founding", Step::Found),
+            ("", "2@b:1 new", JoinStep::Claim),
+            ("3@c:1 new", "2@b:1 new", JoinStep::Claim),
+            ("3@c:1 joining\n1@a:1 new", "2@b:1 founding", JoinStep::Found),
             (
                 "2@b:1 new\n3@c:1 founding",
                 "2@b:1 founding",
-                Step::Wait(peers("3@c:1")),
+                JoinStep::Wait(peers("3@c:1")),
             ),
-            ("2@a:1 founding", "2@b:1 founding", Step::Wait(peers("2@a:1"))),
-            ("1@a:1 alone x", "2@b:1 founding", Step::Alone("1@a:1".into())),
-            ("2@a:1 alone x", "2@b:1 new", Step::Alone("2@a:1".into())),
-            ("2@b:1 alone x", "2@b:1 new", Step::Claim),
-            ("", "2@b:1 joining", Step::NoFounder),
-            ("2@b:1 member\n1@up:1 member", "2@b:1 new", Step::Join(peers("1@up:1"))),
-            ("2@b:1 member\n1@a:1 member", "2@b:1 new", Step::Wait(peers("1@a:1"))),
-            ("2@a:1 member", "2@b:1 founding", Step::Found),
-            ("2@up:1 member", "2@b:1 new", Step::Duplicate("up:1".into())),
+            ("2@a:1 founding", "2@b:1 founding", JoinStep::Wait(peers("2@a:1"))),
+            ("1@a:1 alone x", "2@b:1 founding", JoinStep::Alone("1@a:1".into())),
+            ("2@a:1 alone x", "2@b:1 new", JoinStep::Alone("2@a:1".into())),
+            ("2@b:1 alone x", "2@b:1 new", JoinStep::Claim),
+            ("", "2@b:1 joining", JoinStep::NoFounder),
+            (
+                "2@b:1 member\n1@up:1 member",
+                "2@b:1 new",
+                JoinStep::Join(peers("1@up:1")),
+            ),
+            (
+                "2@b:1 member\n1@a:1 member",
+                "2@b:1 new",
+                JoinStep::Wait(peers("1@a:1")),
+            ),
+            ("2@a:1 member", "2@b:1 founding", JoinStep::Found),
+            ("2@up:1 member", "2@b:1 new", JoinStep::Duplicate("up:1".into())),
         ] {
             let mut roster: Roster = listed.parse().expect(listed);
-            let own: Entry = own.parse().expect(own);
+            let own: RosterLine = own.parse().expect(own);
             roster.enter(&own, Twin::Keep).expect("there is room");
             assert_eq!(roster.step(&own, |entry| entry.address == "up:1"), step, "{listed}");
             assert_eq!(roster.to_string().parse::<Roster>().expect("its own text"), roster);
@@ -296,7 +305,7 @@ mod tests {
             ),
         ] {
             let mut roster: Roster = listed.parse().expect(listed);
-            let own: Entry = own.parse().expect(own);
+            let own: RosterLine = own.parse().expect(own);
             roster.enter(&own, twin).expect("there is room");
             assert_eq!(roster.to_string(), after);
             assert_eq!(roster.stranger(&own).is_none(), roster.0.contains(&own), "{listed}");
@@ -314,7 +323,7 @@ mod tests {
             "1@a:1 member \x1b",
             "1@a:1",
         ] {
-            line.parse::<Entry>().expect_err(line);
+            line.parse::<RosterLine>().expect_err(line);
         }
     }
 }

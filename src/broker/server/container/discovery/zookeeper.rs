@@ -6,8 +6,8 @@ use std::io::{self, Read, Write};
 use bytes::{Buf, BufMut, Bytes};
 
 use super::{
-    connection::{Connection, TIMEOUT, connect},
-    roster::{BYTES_MAX, Entry, Roster, Twin},
+    connection::{DeadlineStream, TIMEOUT, connect},
+    roster::{BYTES_MAX, Roster, RosterLine, Twin},
 };
 
 const CREATE: i32 = 1;
@@ -36,7 +36,7 @@ pub(super) fn servers(setting: &str) -> impl Iterator<Item = String> {
 pub(super) struct ZooKeeper {
     /// The value of `zookeeper.connect`.
     setting: String,
-    session: Option<Session>,
+    session: Option<ZooKeeperSession>,
 }
 
 impl ZooKeeper {
@@ -48,14 +48,14 @@ impl ZooKeeper {
     }
 
     /// Returns the list after [`Roster::enter`].
-    pub(super) fn enter(&mut self, entry: &Entry, twin: Twin) -> io::Result<Roster> {
+    pub(super) fn enter(&mut self, entry: &RosterLine, twin: Twin) -> io::Result<Roster> {
         let setting = &self.setting;
         let root = setting
             .find('/')
             .map_or("", |start| setting[start..].trim_end_matches('/'));
         let mut session = match self.session.take() {
             Some(session) => session,
-            None => Session::open(servers(setting))?,
+            None => ZooKeeperSession::open(servers(setting))?,
         };
         // A session that is dropped ends by its timeout.
         let roster = session.enter(root, entry, twin)?;
@@ -64,18 +64,18 @@ impl ZooKeeper {
     }
 }
 
-struct Session {
-    stream: Connection,
+struct ZooKeeperSession {
+    stream: DeadlineStream,
     calls: i32,
 }
 
 /// The data of a node, and its version.
-struct Stored {
+struct VersionedData {
     data: Bytes,
     version: i32,
 }
 
-impl Session {
+impl ZooKeeperSession {
     fn open(servers: impl Iterator<Item = String>) -> io::Result<Self> {
         let mut failure = io::Error::other("there is no server");
         for server in servers {
@@ -102,7 +102,7 @@ impl Session {
         Ok(session)
     }
 
-    fn enter(&mut self, root: &str, entry: &Entry, twin: Twin) -> io::Result<Roster> {
+    fn enter(&mut self, root: &str, entry: &RosterLine, twin: Twin) -> io::Result<Roster> {
         if self.get(&format!("{root}/controller"))?.is_some() {
             return Err(io::Error::other(
                 "brokers of Kafka use it, and cannot be joined: stop them",
@@ -143,7 +143,7 @@ impl Session {
         Err(io::Error::other("other brokers keep changing the list"))
     }
 
-    fn get(&mut self, path: &str) -> io::Result<Option<Stored>> {
+    fn get(&mut self, path: &str) -> io::Result<Option<VersionedData>> {
         let mut request = Vec::new();
         put_bytes(&mut request, path.as_bytes());
         // No watch.
@@ -159,7 +159,7 @@ impl Session {
         // Two transactions and two times.
         take(&mut reply, 32)?;
         let version = reply.try_get_i32()?;
-        Ok(Some(Stored { data, version }))
+        Ok(Some(VersionedData { data, version }))
     }
 
     /// The inner error is ZooKeeper's code.

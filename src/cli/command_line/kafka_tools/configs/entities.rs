@@ -3,7 +3,7 @@
 use clap::{ArgAction, ArgMatches, builder::NonEmptyStringValueParser};
 use millrace_client::requests::ClientError;
 
-use crate::command_line::{config::Kind, kafka_tools::tool::refused};
+use crate::command_line::{config::ResourceKind, kafka_tools::tool::refused};
 
 pub(super) const SET_LEVEL: &str = "Set the broker's logging.level with --broker ID --add-config";
 pub(super) const NO_METRICS: &str = "Leave it out: Millrace collects no metrics from clients";
@@ -40,11 +40,11 @@ impl EntityType {
     }
 
     /// `None` for the types that have quotas instead of settings.
-    pub(super) fn resource(self) -> Option<Kind> {
+    pub(super) fn resource(self) -> Option<ResourceKind> {
         match self {
-            Self::Topic => Some(Kind::Topic),
-            Self::Broker => Some(Kind::Broker),
-            Self::Group => Some(Kind::Group),
+            Self::Topic => Some(ResourceKind::Topic),
+            Self::Broker => Some(ResourceKind::Broker),
+            Self::Group => Some(ResourceKind::Group),
             Self::User | Self::Client | Self::Ip => None,
         }
     }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::command_line::{
     brokers,
-    config::{self, DEFAULT, DELETE, Kind, SET},
+    config::{self, DEFAULT, DELETE, ResourceKind, SET},
     kafka_tools::pattern::{self, name_of},
 };
 
@@ -31,7 +31,12 @@ const SOURCES: [&str; 9] = [
     "DYNAMIC_GROUP_CONFIG",
 ];
 
-pub(super) fn alter(cluster: &mut Cluster, kind: Kind, name: &Name, changes: Changes) -> Result<(), ClientError> {
+pub(super) fn alter(
+    cluster: &mut Cluster,
+    kind: ResourceKind,
+    name: &Name,
+    changes: Changes,
+) -> Result<(), ClientError> {
     let added = config::without_units(changes.added.into_iter().collect())?;
     let set = added.into_iter().map(|(name, value)| (name, SET, Some(value.into())));
     let unset = changes.deleted.into_iter().map(|name| (name, DELETE, None));
@@ -47,7 +52,7 @@ pub(super) fn alter(cluster: &mut Cluster, kind: Kind, name: &Name, changes: Cha
 /// The lines for an entity, or for all of its type. Without `shows_all` they have only its own values.
 pub(super) fn describe(
     cluster: &mut Cluster,
-    kind: Kind,
+    kind: ResourceKind,
     entity: &Entity,
     shows_all: bool,
 ) -> Result<Vec<String>, ClientError> {
@@ -59,7 +64,7 @@ pub(super) fn describe(
             )]);
         }
         Name::Any => (existing(cluster, kind)?.into_iter().map(Name::Exact))
-            .chain((kind == Kind::Broker).then_some(Name::Default))
+            .chain((kind == ResourceKind::Broker).then_some(Name::Default))
             .collect(),
         name => vec![name.clone()],
     };
@@ -71,10 +76,10 @@ pub(super) fn describe(
             None => "Default configs for brokers in the cluster are:".to_owned(),
         });
         let own_source = match kind {
-            Kind::Topic => "DYNAMIC_TOPIC_CONFIG",
-            Kind::Broker if *name == Name::Default => "DYNAMIC_DEFAULT_BROKER_CONFIG",
-            Kind::Broker => "DYNAMIC_BROKER_CONFIG",
-            Kind::Group => "DYNAMIC_GROUP_CONFIG",
+            ResourceKind::Topic => "DYNAMIC_TOPIC_CONFIG",
+            ResourceKind::Broker if *name == Name::Default => "DYNAMIC_DEFAULT_BROKER_CONFIG",
+            ResourceKind::Broker => "DYNAMIC_BROKER_CONFIG",
+            ResourceKind::Group => "DYNAMIC_GROUP_CONFIG",
         };
         let entries = config::entries(cluster, kind, name.exact().unwrap_or(DEFAULT))?;
         let shown = (entries.iter()).filter(|entry| shows_all || source(entry.config_source) == own_source);
@@ -108,20 +113,20 @@ fn line(entry: &DescribeConfigsResourceResult) -> String {
     )
 }
 
-fn existing(cluster: &mut Cluster, kind: Kind) -> Result<BTreeSet<String>, ClientError> {
+fn existing(cluster: &mut Cluster, kind: ResourceKind) -> Result<BTreeSet<String>, ClientError> {
     match kind {
-        Kind::Topic => Ok((pattern::select(cluster, None)?.iter())
+        ResourceKind::Topic => Ok((pattern::select(cluster, None)?.iter())
             .map(|topic| name_of(topic).to_owned())
             .collect()),
-        Kind::Broker => Ok(cluster.brokers().iter().map(i32::to_string).collect()),
-        Kind::Group => groups(cluster),
+        ResourceKind::Broker => Ok(cluster.brokers().iter().map(i32::to_string).collect()),
+        ResourceKind::Group => groups(cluster),
     }
 }
 
 /// The groups that exist or have settings.
 fn groups(cluster: &mut Cluster) -> Result<BTreeSet<String>, ClientError> {
     let request = ListConfigResourcesRequest {
-        resource_types: vec![Kind::Group as i8],
+        resource_types: vec![ResourceKind::Group as i8],
     };
     let configured = cluster.any().call(1, &request)?;
     ClientError::check(configured.error_code, None)?;

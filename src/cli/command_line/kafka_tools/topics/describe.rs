@@ -19,7 +19,7 @@ use millrace_net::kafka::{
 use crate::{
     admin::snapshot,
     command_line::{
-        config::{self, Kind, Setting},
+        config::{self, ResourceKind, Setting},
         kafka_tools::pattern::name_of,
     },
 };
@@ -55,7 +55,7 @@ impl Filters {
             || self.at_min_isr_partitions
     }
 
-    fn shows(&self, partition: &Partition<'_>, min_isr: usize) -> bool {
+    fn shows(&self, partition: &DescribedPartition<'_>, min_isr: usize) -> bool {
         let health = partition.health();
         !self.selects_partitions()
             || self.under_replicated_partitions && health.is_under_replicated()
@@ -68,14 +68,14 @@ impl Filters {
 /// By topic name and partition index.
 type ByPartition<T> = BTreeMap<(String, i32), T>;
 
-struct Partition<'a> {
+struct DescribedPartition<'a> {
     metadata: &'a MetadataResponsePartition,
     /// `None` if the broker does not serve DescribeTopicPartitions.
     details: Option<&'a DescribeTopicPartitionsResponsePartition>,
     reassignment: Option<&'a OngoingPartitionReassignment>,
 }
 
-impl Partition<'_> {
+impl DescribedPartition<'_> {
     fn health(&self) -> PartitionHealth {
         let adding_count = self.reassignment.map_or(0, |it| it.adding_replicas.len());
         snapshot::health(self.metadata, adding_count)
@@ -123,14 +123,14 @@ pub(super) fn describe(
         let partitions: Vec<_> = (topic.partitions.iter())
             .map(|metadata| {
                 let key = (name.to_owned(), metadata.partition_index);
-                Partition {
+                DescribedPartition {
                     metadata,
                     details: details.get(&key),
                     reassignment: reassignments.get(&key),
                 }
             })
             .collect();
-        let settings = config::describe(cluster, Kind::Topic, name)?;
+        let settings = config::describe(cluster, ResourceKind::Topic, name)?;
         let is_left_out = filters.topics_with_overrides && settings.iter().all(Setting::is_default);
         if !filters.selects_partitions() && !is_left_out {
             text += &heading(&topic, &partitions, &settings);
@@ -145,7 +145,7 @@ pub(super) fn describe(
     Ok(text)
 }
 
-fn heading(topic: &MetadataResponseTopic, partitions: &[Partition<'_>], settings: &[Setting]) -> String {
+fn heading(topic: &MetadataResponseTopic, partitions: &[DescribedPartition<'_>], settings: &[Setting]) -> String {
     let overrides: Vec<_> = (settings.iter().filter(|setting| !setting.is_default()))
         .map(|setting| format!("{}={}", setting.name, setting.value.as_deref().unwrap_or("null")))
         .collect();

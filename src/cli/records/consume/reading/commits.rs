@@ -12,7 +12,7 @@ use millrace_client::{
     requests::{ClientError, tell},
 };
 
-use super::{COMMIT, Change, LEAVING, Reading, TICK};
+use super::{COMMIT, LEAVING, OwnedEvent, Reading, TICK};
 use crate::client_errors::explained;
 
 /// Interval at which a pending commit is polled.
@@ -119,9 +119,9 @@ impl Reading {
                     let partition = record.topic_partition().clone();
                     _ = self.consumer.pause(&partition);
                 }
-                Ok(Some(event)) => match Change::of(event) {
+                Ok(Some(event)) => match OwnedEvent::of(event) {
                     // Nothing more is printed, so nothing more is to be committed.
-                    Change::Moved(partition, ..) if !self.printed.contains_key(&partition) => {}
+                    OwnedEvent::Moved(partition, ..) if !self.printed.contains_key(&partition) => {}
                     change => self.note(change),
                 },
                 Err(error) if !error.is_retriable() && error.code().is_some() => return Err(explained(error)),

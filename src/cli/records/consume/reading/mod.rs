@@ -179,7 +179,7 @@ impl Reading {
                     self.is_assigned = false;
                 }
                 Ok(Some(event)) => {
-                    let change = Change::of(event);
+                    let change = OwnedEvent::of(event);
                     self.write()?;
                     self.note(change);
                 }
@@ -237,9 +237,9 @@ impl Reading {
         }
     }
 
-    fn note(&mut self, change: Change) {
+    fn note(&mut self, change: OwnedEvent) {
         match change {
-            Change::Assigned(share) => {
+            OwnedEvent::Assigned(share) => {
                 // Others commit the offsets of the other partitions.
                 self.printed.retain(|partition, _| share.contains(partition));
                 self.committed.clear();
@@ -247,10 +247,10 @@ impl Reading {
                 self.commit = None;
                 (self.is_assigned, self.unsettled, self.begun) = (true, share, Some(Instant::now()));
             }
-            Change::Unassigned => self.is_assigned = false,
-            Change::Moved(partition, offset, cause) => self.note_move(partition, offset, cause),
-            Change::NewTopic(topic) => self.note_new_topic(&topic),
-            Change::Other => {}
+            OwnedEvent::Unassigned => self.is_assigned = false,
+            OwnedEvent::Moved(partition, offset, cause) => self.note_move(partition, offset, cause),
+            OwnedEvent::NewTopic(topic) => self.note_new_topic(&topic),
+            OwnedEvent::Other => {}
         }
     }
 
@@ -391,7 +391,7 @@ impl Reading {
 }
 
 /// An event without its borrow of the consumer.
-enum Change {
+enum OwnedEvent {
     /// The assignors are eager, so these are all partitions of this member.
     Assigned(BTreeSet<TopicPartition>),
     Unassigned,
@@ -400,7 +400,7 @@ enum Change {
     Other,
 }
 
-impl Change {
+impl OwnedEvent {
     fn of<D>(event: Event<D>) -> Self {
         match event {
             Event::Assigned(partitions) => Self::Assigned(partitions.into_iter().collect()),

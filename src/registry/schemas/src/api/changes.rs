@@ -8,13 +8,13 @@ use super::{
     access::Operation,
     error::Refusal,
     parsing::parse_stored,
-    request::Request,
+    request::RegistryRequest,
     response::{Decision, Shown},
     route::Chosen,
 };
 use crate::{
     formats::{Budget, Format, Incompatibility},
-    store::{Found, Subject},
+    store::{NamedVersion, Subject},
 };
 
 /// Lines of both versions between their first and their last difference, up to which the equal ones among them are
@@ -42,7 +42,11 @@ struct Line<'a> {
 }
 
 /// Without the parameter `since`, the version is compared with the one before it.
-pub(super) fn changes(request: &mut Request<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
+pub(super) fn changes(
+    request: &mut RegistryRequest<'_>,
+    subject: &Subject,
+    chosen: Chosen,
+) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Describe, subject)?;
     let with_deleted = request.query.deleted;
     let new = request.choose(subject, chosen, with_deleted)?;
@@ -73,7 +77,7 @@ pub(super) fn changes(request: &mut Request<'_>, subject: &Subject, chosen: Chos
 }
 
 /// The indented text, and then whatever else belongs to the schema.
-fn described(found: Found<'_>, budget: &mut Budget) -> Result<String, Refusal> {
+fn described(found: NamedVersion<'_>, budget: &mut Budget) -> Result<String, Refusal> {
     let schema = &found.version.schema;
     let mut text = schema.format.indent(&schema.text, budget)?;
     let references = Some(&schema.references).filter(|references| !references.is_empty());

@@ -4,14 +4,14 @@
 use super::{
     access::Operation,
     error::Refusal,
-    request::Request,
+    request::RegistryRequest,
     response::{Decision, Response},
     route::Chosen,
 };
-use crate::store::{Context, Found, Key, Record, Subject};
+use crate::store::{Context, Key, NamedVersion, Record, Subject};
 
 /// The subject's settings go with it.
-pub(super) fn subject(request: &Request<'_>, subject: &Subject) -> Result<Decision, Refusal> {
+pub(super) fn subject(request: &RegistryRequest<'_>, subject: &Subject) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Delete, subject)?;
     let store = request.store;
     let mut deleted = request.versions(subject, true)?;
@@ -46,7 +46,7 @@ pub(super) fn subject(request: &Request<'_>, subject: &Subject) -> Result<Decisi
     Ok(Decision::json(&numbers).after(records))
 }
 
-pub(super) fn version(request: &Request<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
+pub(super) fn version(request: &RegistryRequest<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Delete, subject)?;
     let store = request.store;
     let is_permanent = request.query.permanent;
@@ -70,9 +70,9 @@ pub(super) fn version(request: &Request<'_>, subject: &Subject, chosen: Chosen) 
 
 /// A softly deleted schema is still served by its id, so its references must stay too.
 fn need_unreferenced(
-    request: &Request<'_>,
-    found: Found<'_>,
-    is_deleted_too: impl Fn(&Found<'_>) -> bool,
+    request: &RegistryRequest<'_>,
+    found: NamedVersion<'_>,
+    is_deleted_too: impl Fn(&NamedVersion<'_>) -> bool,
 ) -> Result<(), Refusal> {
     let mut referrers = request
         .store
@@ -87,7 +87,7 @@ fn need_unreferenced(
     }
 }
 
-pub(super) fn context(request: &Request<'_>, context: &Context) -> Result<Decision, Refusal> {
+pub(super) fn context(request: &RegistryRequest<'_>, context: &Context) -> Result<Decision, Refusal> {
     request.rights.need_on_cluster(Operation::AlterConfigs)?;
     let store = request.store;
     if store.within(&context.subject("")).next().is_some() {

@@ -7,21 +7,21 @@ use super::{
     access::Operation,
     error::Refusal,
     query::Form,
-    request::Request,
+    request::RegistryRequest,
     response::{Decision, Shown},
 };
-use crate::store::{Context, Found, Subject};
+use crate::store::{Context, NamedVersion, Subject};
 
 /// Bytes of the schemas in one response.
 const LISTED_BYTES_MAX: usize = 32 << 20;
 /// The prefix that stands for all contexts.
 const ANY_CONTEXT: &str = ":*:";
 
-pub(super) fn contexts(request: &Request<'_>) -> Decision {
+pub(super) fn contexts(request: &RegistryRequest<'_>) -> Decision {
     let store = request.store;
     let default = Context::default();
     let sees_all = request.rights.need_on_cluster(Operation::Describe).is_ok();
-    let is_seen = |found: Found<'_>| sees_all || request.rights.may_describe(&found.name.subject);
+    let is_seen = |found: NamedVersion<'_>| sees_all || request.rights.may_describe(&found.name.subject);
     let filled = store
         .used_contexts()
         .filter(|context| store.within(&context.subject("")).any(is_seen));
@@ -31,10 +31,10 @@ pub(super) fn contexts(request: &Request<'_>) -> Decision {
     Decision::json(&request.query.page(names))
 }
 
-pub(super) fn subjects(request: &Request<'_>) -> Decision {
+pub(super) fn subjects(request: &RegistryRequest<'_>) -> Decision {
     let versions = versions_with_prefix(request);
     let of_each_subject = versions.chunk_by(|one, next| one.name.subject == next.name.subject);
-    let is_listed = |versions: &&[Found<'_>]| {
+    let is_listed = |versions: &&[NamedVersion<'_>]| {
         request
             .query
             .includes(versions.iter().all(|found| found.version.is_deleted))
@@ -45,7 +45,7 @@ pub(super) fn subjects(request: &Request<'_>) -> Decision {
     Decision::json(&request.query.page(names))
 }
 
-pub(super) fn schemas(request: &Request<'_>) -> Result<Decision, Refusal> {
+pub(super) fn schemas(request: &RegistryRequest<'_>) -> Result<Decision, Refusal> {
     let mut versions = versions_with_prefix(request);
     versions.retain(|found| request.query.includes(found.version.is_deleted));
     if request.query.latest_only {
@@ -67,7 +67,7 @@ pub(super) fn schemas(request: &Request<'_>) -> Result<Decision, Refusal> {
     Ok(Decision::json(&page.into_iter().map(Shown::of).collect::<Vec<_>>()))
 }
 
-pub(super) fn versions(request: &Request<'_>, subject: &Subject) -> Result<Decision, Refusal> {
+pub(super) fn versions(request: &RegistryRequest<'_>, subject: &Subject) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Describe, subject)?;
     let query = request.query;
     let versions = request.versions(subject, query.includes(true))?.into_iter().rev();
@@ -76,7 +76,7 @@ pub(super) fn versions(request: &Request<'_>, subject: &Subject) -> Result<Decis
 }
 
 /// Without `subjectPrefix`, those of the path's context, or else of all contexts.
-fn versions_with_prefix<'a>(request: &Request<'a>) -> Vec<Found<'a>> {
+fn versions_with_prefix<'a>(request: &RegistryRequest<'a>) -> Vec<NamedVersion<'a>> {
     let given = request.query.subject_prefix.as_deref().unwrap_or(ANY_CONTEXT);
     let unbound = given.strip_prefix(ANY_CONTEXT);
     let prefix = Subject::parse(unbound.unwrap_or(given), &request.context.cloned().unwrap_or_default());

@@ -22,7 +22,7 @@ use self::{
     access::Rights,
     error::Refusal,
     query::Query,
-    request::Request,
+    request::RegistryRequest,
     route::{Chosen, IdRoute, Route, SettingRoute, SubjectRoute},
 };
 pub use self::{
@@ -115,7 +115,7 @@ impl Call {
     }
 
     fn decide_within(&self, store: &Store, access: &dyn Access, budget: Budget) -> Decision {
-        let mut request = Request {
+        let mut request = RegistryRequest {
             store,
             rights: Rights { access, store },
             context: self.context.as_ref(),
@@ -135,7 +135,7 @@ impl Call {
     }
 }
 
-fn dispatch(request: &mut Request<'_>, route: &Route) -> Result<Decision, Refusal> {
+fn dispatch(request: &mut RegistryRequest<'_>, route: &Route) -> Result<Decision, Refusal> {
     match route {
         Route::Root => Ok(Decision::json(&json!({}))),
         Route::Formats => Ok(Decision::json(&Format::ALL)),
@@ -153,7 +153,11 @@ fn dispatch(request: &mut Request<'_>, route: &Route) -> Result<Decision, Refusa
     }
 }
 
-fn dispatch_of_subject(request: &mut Request<'_>, subject: &Subject, route: SubjectRoute) -> Result<Decision, Refusal> {
+fn dispatch_of_subject(
+    request: &mut RegistryRequest<'_>,
+    subject: &Subject,
+    route: SubjectRoute,
+) -> Result<Decision, Refusal> {
     match route {
         SubjectRoute::Versions => list::versions(request, subject),
         SubjectRoute::Version(chosen) => read::version(request, subject, chosen),

@@ -6,7 +6,7 @@ use super::error::Refusal;
 use crate::{
     formats::{Budget, FormatError, Parsed, Referenced, Strictness},
     limits::REFERENCES_MAX,
-    store::{Context, Found, Reference, Schema, Store},
+    store::{Context, NamedVersion, Reference, Schema, Store},
 };
 
 pub(super) fn parse(
@@ -32,7 +32,7 @@ pub(super) fn parse(
 }
 
 /// An error names the version, unless the request has only run out of steps.
-pub(super) fn parse_stored(store: &Store, found: Found<'_>, budget: &mut Budget) -> Result<Parsed, Refusal> {
+pub(super) fn parse_stored(store: &Store, found: NamedVersion<'_>, budget: &mut Budget) -> Result<Parsed, Refusal> {
     let context = &found.name.subject.context;
     parse(store, context, &found.version.schema, Strictness::Stored, budget).map_err(|refusal| {
         let source = match refusal {

@@ -7,13 +7,13 @@ use super::{
     access::Operation,
     error::Refusal,
     parsing::{parse, parse_stored},
-    request::Request,
+    request::RegistryRequest,
     route::Chosen,
 };
 use crate::{
     formats::{Budget, Format, FormatError, Incompatibility, Parsed, Strictness},
     limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX, STEPS_MAX},
-    store::{Config, Found, Layered, Metadata, Reference, RuleSet, Schema, Subject, or_default},
+    store::{Config, Layered, Metadata, NamedVersion, Reference, RuleSet, Schema, Subject, or_default},
 };
 
 /// The version that stands for the latest in a reference.
@@ -60,7 +60,7 @@ pub(super) struct Proposal {
 
 impl Proposal {
     /// Reads the schema by the lenient rules, so that a client finds what another registry has stored.
-    pub(super) fn new(request: &mut Request<'_>, subject: &Subject, body: &Body) -> Result<Self, Refusal> {
+    pub(super) fn new(request: &mut RegistryRequest<'_>, subject: &Subject, body: &Body) -> Result<Self, Refusal> {
         let mut schema = Schema {
             format: body.format()?,
             text: body.schema.clone(),
@@ -101,7 +101,11 @@ impl Proposal {
     }
 
     /// Checks the printed text, which is what later requests will parse.
-    pub(super) fn check_strictly(&mut self, request: &mut Request<'_>, subject: &Subject) -> Result<(), Refusal> {
+    pub(super) fn check_strictly(
+        &mut self,
+        request: &mut RegistryRequest<'_>,
+        subject: &Subject,
+    ) -> Result<(), Refusal> {
         let context = &subject.context;
         self.parsed = parse(
             request.store,
@@ -115,7 +119,7 @@ impl Proposal {
 
     /// The schema as a new version: with the metadata and rules of the `latest` one if the request has
     /// none, and between the defaults and the overrides of the settings.
-    pub(super) fn completed(&self, latest: Option<Found<'_>>) -> Schema {
+    pub(super) fn completed(&self, latest: Option<NamedVersion<'_>>) -> Schema {
         let latest = latest.map(|found| &*found.version.schema);
         let source = |is_given| if is_given { Some(&self.schema) } else { latest };
         let metadata = source(self.has_metadata).and_then(|schema| schema.metadata.as_deref());
@@ -148,9 +152,9 @@ impl Proposal {
     /// registry has printed counts as this one would print it.
     pub(super) fn find_text_among<'a>(
         &self,
-        request: &mut Request<'a>,
-        mut versions: Vec<Found<'a>>,
-    ) -> Result<Option<Found<'a>>, Refusal> {
+        request: &mut RegistryRequest<'a>,
+        mut versions: Vec<NamedVersion<'a>>,
+    ) -> Result<Option<NamedVersion<'a>>, Refusal> {
         versions.retain(|found| {
             let stored = &found.version.schema;
             stored.format == self.schema.format && stored.references == self.schema.references
@@ -177,9 +181,9 @@ impl Proposal {
     /// to the oldest. Only the latest incompatible version is explained.
     pub(super) fn incompatibilities<'a>(
         &self,
-        request: &mut Request<'a>,
+        request: &mut RegistryRequest<'a>,
         completed: &Schema,
-        earlier: impl Iterator<Item = Found<'a>>,
+        earlier: impl Iterator<Item = NamedVersion<'a>>,
     ) -> Result<Vec<String>, Refusal> {
         let level = self.config.level.unwrap_or_default();
         let group_of = |schema: &Schema| {
@@ -218,7 +222,7 @@ impl Proposal {
 /// The result names numbers. A reference gives access to its target, so the client must have that
 /// access already.
 fn resolve_references(
-    request: &Request<'_>,
+    request: &RegistryRequest<'_>,
     subject: &Subject,
     given: &[Reference],
 ) -> Result<Vec<Reference>, Refusal> {
@@ -244,7 +248,7 @@ fn resolve_references(
 
 /// Each version is parsed for this only once, with a budget of its own. If a subject has too many for one request,
 /// the client's next attempt goes on with the others.
-fn normalized_digest(request: &mut Request<'_>, found: Found<'_>) -> Result<Option<[u8; 16]>, Refusal> {
+fn normalized_digest(request: &mut RegistryRequest<'_>, found: NamedVersion<'_>) -> Result<Option<[u8; 16]>, Refusal> {
     let known = &found.version.normalized_digest;
     if known.get().is_none() && request.preparation_steps >= STEPS_MAX {
         return Err(Refusal::Preparing);

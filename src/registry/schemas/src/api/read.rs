@@ -11,22 +11,22 @@ use super::{
     error::Refusal,
     parsing::parse_stored,
     query::Form,
-    request::Request,
+    request::RegistryRequest,
     response::{Decision, Shown},
     route::{Chosen, IdRoute},
 };
 use crate::{
     formats::Format,
-    store::{Context, Found, Store, Subject},
+    store::{Context, NamedVersion, Store, Subject},
 };
 
-pub(super) fn show(request: &mut Request<'_>, found: Found<'_>) -> Result<Decision, Refusal> {
+pub(super) fn show(request: &mut RegistryRequest<'_>, found: NamedVersion<'_>) -> Result<Decision, Refusal> {
     let text = text_of(request, found)?;
     Ok(Decision::json(&Shown::of(found).with_text(&text)))
 }
 
 /// In the form that `format` asks for.
-fn text_of<'a>(request: &mut Request<'_>, found: Found<'a>) -> Result<Cow<'a, str>, Refusal> {
+fn text_of<'a>(request: &mut RegistryRequest<'_>, found: NamedVersion<'a>) -> Result<Cow<'a, str>, Refusal> {
     let schema = &found.version.schema;
     if request.query.form == Form::Indented {
         return Ok(schema.format.indent(&schema.text, &mut request.budget)?.into());
@@ -40,17 +40,25 @@ fn text_of<'a>(request: &mut Request<'_>, found: Found<'a>) -> Result<Cow<'a, st
     Ok(schema.text.as_str().into())
 }
 
-pub(super) fn version(request: &mut Request<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
+pub(super) fn version(
+    request: &mut RegistryRequest<'_>,
+    subject: &Subject,
+    chosen: Chosen,
+) -> Result<Decision, Refusal> {
     let found = readable_version(request, subject, chosen)?;
     show(request, found)
 }
 
-pub(super) fn text(request: &mut Request<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
+pub(super) fn text(request: &mut RegistryRequest<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
     let found = readable_version(request, subject, chosen)?;
     Ok(Decision::text(text_of(request, found)?.into_owned()))
 }
 
-fn readable_version<'a>(request: &Request<'a>, subject: &Subject, chosen: Chosen) -> Result<Found<'a>, Refusal> {
+fn readable_version<'a>(
+    request: &RegistryRequest<'a>,
+    subject: &Subject,
+    chosen: Chosen,
+) -> Result<NamedVersion<'a>, Refusal> {
     let subject = &request.existing_namesake(subject);
     match chosen {
         Chosen::Latest => request.rights.need(Operation::Describe, subject)?,
@@ -60,7 +68,7 @@ fn readable_version<'a>(request: &Request<'a>, subject: &Subject, chosen: Chosen
 }
 
 /// The ids of the schemas that refer to a version.
-pub(super) fn referrers(request: &Request<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
+pub(super) fn referrers(request: &RegistryRequest<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Describe, subject)?;
     let target = request.choose(subject, chosen, true)?;
     let referrers = request.store.referring_to(target.name);
@@ -70,14 +78,14 @@ pub(super) fn referrers(request: &Request<'_>, subject: &Subject, chosen: Chosen
 }
 
 /// The latest version whose metadata has all properties of the query.
-pub(super) fn with_metadata(request: &mut Request<'_>, subject: &Subject) -> Result<Decision, Refusal> {
+pub(super) fn with_metadata(request: &mut RegistryRequest<'_>, subject: &Subject) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Describe, subject)?;
     let query = request.query;
     if query.keys.len() != query.values.len() {
         let reason = "each `key` needs one `value`".to_owned();
         return Err(Refusal::Malformed { reason });
     }
-    let has_properties = |found: &Found<'_>| {
+    let has_properties = |found: &NamedVersion<'_>| {
         let metadata = found.version.schema.metadata.as_ref();
         let mut sought = query.keys.iter().zip(&query.values);
         sought.all(|(key, value)| metadata.and_then(|metadata| metadata.properties.get(key)) == Some(value))
@@ -90,7 +98,7 @@ pub(super) fn with_metadata(request: &mut Request<'_>, subject: &Subject) -> Res
     show(request, found.ok_or(Refusal::NoSchema { sought })?)
 }
 
-pub(super) fn by_id(request: &mut Request<'_>, id: i32, route: IdRoute) -> Result<Decision, Refusal> {
+pub(super) fn by_id(request: &mut RegistryRequest<'_>, id: i32, route: IdRoute) -> Result<Decision, Refusal> {
     let context = request.context.cloned().unwrap_or_default();
     let named = Subject::parse(request.query.subject.as_deref().unwrap_or_default(), &context);
     let named = request.store.follow_alias(&named);
@@ -133,14 +141,14 @@ pub(super) fn by_id(request: &mut Request<'_>, id: i32, route: IdRoute) -> Resul
     Ok(decision)
 }
 
-pub(super) fn by_guid(request: &mut Request<'_>, guid: Uuid) -> Result<Decision, Refusal> {
+pub(super) fn by_guid(request: &mut RegistryRequest<'_>, guid: Uuid) -> Result<Decision, Refusal> {
     let found = first_readable(request, request.store.named_by_guid(guid))?;
     let mut decision = show_schema(request, found.ok_or_else(|| unknown_guid(request.store, guid))?)?;
     decision.holds_if_behind = true;
     Ok(decision)
 }
 
-pub(super) fn ids_of_guid(request: &Request<'_>, guid: Uuid) -> Result<Decision, Refusal> {
+pub(super) fn ids_of_guid(request: &RegistryRequest<'_>, guid: Uuid) -> Result<Decision, Refusal> {
     first_readable(request, request.store.named_by_guid(guid))?.ok_or_else(|| unknown_guid(request.store, guid))?;
     let mut ids = Vec::new();
     for found in request.store.named_by_guid(guid) {
@@ -155,7 +163,7 @@ pub(super) fn ids_of_guid(request: &Request<'_>, guid: Uuid) -> Result<Decision,
 /// As in a lookup by id, `subject` may be an alias, and its namesakes in other contexts count.
 pub(crate) fn has_version(store: &Store, subject: &str, id: SchemaId) -> bool {
     let named = store.follow_alias(&Context::default().subject(subject));
-    let is_meant = |found: Found<'_>| {
+    let is_meant = |found: NamedVersion<'_>| {
         let subject = &found.name.subject;
         subject.name == named.name && (named.context.is_default() || subject.context == named.context)
     };
@@ -182,16 +190,16 @@ fn unknown(store: &Store, sought: String, may_be_new: bool) -> Refusal {
     Refusal::NoSchema { sought }
 }
 
-fn show_schema(request: &mut Request<'_>, found: Found<'_>) -> Result<Decision, Refusal> {
+fn show_schema(request: &mut RegistryRequest<'_>, found: NamedVersion<'_>) -> Result<Decision, Refusal> {
     let text = text_of(request, found)?;
     Ok(Decision::json(&Shown::of(found).with_text(&text).schema_only()))
 }
 
 /// `None` if there are no versions. The refusal does not name them.
 fn first_readable<'a>(
-    request: &Request<'_>,
-    versions: impl Iterator<Item = Found<'a>>,
-) -> Result<Option<Found<'a>>, Refusal> {
+    request: &RegistryRequest<'_>,
+    versions: impl Iterator<Item = NamedVersion<'a>>,
+) -> Result<Option<NamedVersion<'a>>, Refusal> {
     let mut versions = versions.peekable();
     if versions.peek().is_none() {
         return Ok(None);

@@ -9,18 +9,18 @@ use super::{
     error::Refusal,
     proposal::{Body, Proposal},
     read::show,
-    request::Request,
+    request::RegistryRequest,
     response::{Decision, Shown},
     route::Chosen,
 };
 use crate::{
     formats::FormatError,
     limits::{CONTEXTS_MAX, CONTEXTS_OF_ANYONE_MAX, SCHEMA_BYTES_MAX, VERSIONS_MAX},
-    store::{Found, Mode, Record, Schema, Store, Subject, Version, VersionName},
+    store::{Mode, NamedVersion, Record, Schema, Store, Subject, Version, VersionName},
 };
 
 /// A schema that the subject has already changes nothing, so a client can repeat the call.
-pub(super) fn register(request: &mut Request<'_>, subject: &Subject) -> Result<Decision, Refusal> {
+pub(super) fn register(request: &mut RegistryRequest<'_>, subject: &Subject) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Write, subject)?;
     let body: Body = request.parse_body()?;
     let mut proposal = Proposal::new(request, subject, &body)?;
@@ -31,7 +31,7 @@ pub(super) fn register(request: &mut Request<'_>, subject: &Subject) -> Result<D
     let given_id = body.id.filter(|id| *id > 0);
     let given_number = body.version.filter(|number| *number > 0);
     let schema = proposal.completed(request.newest_first(subject, false).next());
-    let mut versions: Vec<Found<'_>> = request.newest_first(subject, false).collect();
+    let mut versions: Vec<NamedVersion<'_>> = request.newest_first(subject, false).collect();
     versions.retain(|found| given_id.is_none_or(|id| id == found.version.id));
     versions.retain(|found| given_number.is_none_or(|number| number == found.name.number));
     if let Some(found) = find_registered(request, &proposal, &schema, versions)? {
@@ -60,11 +60,11 @@ pub(super) fn register(request: &mut Request<'_>, subject: &Subject) -> Result<D
 
 /// The version that has the schema as it was sent, or else as it would be stored now.
 fn find_registered<'a>(
-    request: &mut Request<'a>,
+    request: &mut RegistryRequest<'a>,
     proposal: &Proposal,
     completed: &Schema,
-    versions: Vec<Found<'a>>,
-) -> Result<Option<Found<'a>>, Refusal> {
+    versions: Vec<NamedVersion<'a>>,
+) -> Result<Option<NamedVersion<'a>>, Refusal> {
     for sought in [completed, &proposal.schema] {
         let candidates = versions
             .iter()
@@ -76,7 +76,7 @@ fn find_registered<'a>(
     Ok(None)
 }
 
-fn next_version(request: &Request<'_>, subject: &Subject) -> Result<VersionName, Refusal> {
+fn next_version(request: &RegistryRequest<'_>, subject: &Subject) -> Result<VersionName, Refusal> {
     let number = request.store.last_number(subject).max(0).checked_add(1);
     number
         .map(|number| subject.version(number))
@@ -87,11 +87,12 @@ fn next_version(request: &Request<'_>, subject: &Subject) -> Result<VersionName,
 }
 
 /// Gives the schema the id that it has in the subject's context, or else the next one.
-fn identify(request: &Request<'_>, subject: &Subject, schema: Schema) -> Result<Version, Refusal> {
+fn identify(request: &RegistryRequest<'_>, subject: &Subject, schema: Schema) -> Result<Version, Refusal> {
     let mut version = with_own_guid(request.store, Version::new(0, schema));
     let mut alike = request.store.with_guid(version.guid);
-    let is_same =
-        |found: &Found<'_>| found.name.subject.context == subject.context && found.version.schema == version.schema;
+    let is_same = |found: &NamedVersion<'_>| {
+        found.name.subject.context == subject.context && found.version.schema == version.schema
+    };
     if let Some(same) = alike.find(is_same) {
         version.id = same.version.id;
         version.guid = same.version.guid;
@@ -123,7 +124,7 @@ fn with_own_guid(store: &Store, mut version: Version) -> Version {
 
 /// Stores the schema under the id and the version that it had in another registry.
 fn import(
-    request: &mut Request<'_>,
+    request: &mut RegistryRequest<'_>,
     subject: &Subject,
     id: i32,
     body: &Body,
@@ -160,7 +161,7 @@ fn import(
     }
 }
 
-fn add(request: &Request<'_>, name: &VersionName, version: &Version) -> Result<Decision, Refusal> {
+fn add(request: &RegistryRequest<'_>, name: &VersionName, version: &Version) -> Result<Decision, Refusal> {
     let store = request.store;
     let subject = &name.subject;
     let context = &subject.context;
@@ -184,10 +185,10 @@ fn add(request: &Request<'_>, name: &VersionName, version: &Version) -> Result<D
         records.push(Record::of_context(context));
     }
     records.push(Record::of_version(name, version, false, store.highest_id(context)));
-    Ok(Decision::json(&Shown::of(Found { name, version })).after(records))
+    Ok(Decision::json(&Shown::of(NamedVersion { name, version })).after(records))
 }
 
-pub(super) fn look_up(request: &mut Request<'_>, subject: &Subject) -> Result<Decision, Refusal> {
+pub(super) fn look_up(request: &mut RegistryRequest<'_>, subject: &Subject) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Describe, subject)?;
     let subject = &request.existing_namesake(subject);
     let mut versions = request.versions(subject, request.query.deleted)?;
@@ -205,9 +206,13 @@ pub(super) fn look_up(request: &mut Request<'_>, subject: &Subject) -> Result<De
 }
 
 /// Without `chosen`, the level says which versions count.
-pub(super) fn check(request: &mut Request<'_>, subject: &Subject, chosen: Option<Chosen>) -> Result<Decision, Refusal> {
+pub(super) fn check(
+    request: &mut RegistryRequest<'_>,
+    subject: &Subject,
+    chosen: Option<Chosen>,
+) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Describe, subject)?;
-    let earlier: Vec<Found<'_>> = match chosen {
+    let earlier: Vec<NamedVersion<'_>> = match chosen {
         None => request.newest_first(subject, false).collect(),
         Some(Chosen::Latest) => request.newest_first(subject, false).take(1).collect(),
         Some(number) => vec![request.choose(subject, number, false)?],
@@ -224,9 +229,9 @@ pub(super) fn check(request: &mut Request<'_>, subject: &Subject, chosen: Option
 }
 
 fn reasons_against<'a>(
-    request: &mut Request<'a>,
+    request: &mut RegistryRequest<'a>,
     subject: &Subject,
-    earlier: Vec<Found<'a>>,
+    earlier: Vec<NamedVersion<'a>>,
 ) -> Result<Vec<String>, Refusal> {
     let body: Body = request.parse_body()?;
     let mut proposal = Proposal::new(request, subject, &body)?;

@@ -9,10 +9,10 @@ use super::{access::Rights, error::Refusal, query::Query, route::Chosen};
 use crate::{
     formats::Budget,
     limits::{NAME_BYTES_MAX, STORED_BYTES_MAX, SUBJECT_BYTES_MAX},
-    store::{Context, Found, Mode, Store, Subject},
+    store::{Context, Mode, NamedVersion, Store, Subject},
 };
 
-pub(super) struct Request<'a> {
+pub(super) struct RegistryRequest<'a> {
     pub(super) store: &'a Store,
     pub(super) rights: Rights<'a>,
     /// That of the path's prefix.
@@ -24,7 +24,7 @@ pub(super) struct Request<'a> {
     pub(super) preparation_steps: usize,
 }
 
-impl<'a> Request<'a> {
+impl<'a> RegistryRequest<'a> {
     pub(super) fn parse_body<T: DeserializeOwned>(&self) -> Result<T, Refusal> {
         let malformed = |error: &dyn Display| Refusal::Malformed {
             reason: format!("in its body, {error}"),
@@ -51,8 +51,8 @@ impl<'a> Request<'a> {
     }
 
     /// From the latest to the oldest. A subject without any is an error.
-    pub(super) fn versions(&self, subject: &Subject, with_deleted: bool) -> Result<Vec<Found<'a>>, Refusal> {
-        let versions: Vec<Found<'a>> = self.newest_first(subject, with_deleted).collect();
+    pub(super) fn versions(&self, subject: &Subject, with_deleted: bool) -> Result<Vec<NamedVersion<'a>>, Refusal> {
+        let versions: Vec<NamedVersion<'a>> = self.newest_first(subject, with_deleted).collect();
         if versions.is_empty() {
             let subject = subject.clone();
             return Err(Refusal::NoSubject { subject });
@@ -64,12 +64,17 @@ impl<'a> Request<'a> {
         &self,
         subject: &Subject,
         with_deleted: bool,
-    ) -> impl Iterator<Item = Found<'a>> + use<'a> {
+    ) -> impl Iterator<Item = NamedVersion<'a>> + use<'a> {
         let versions = self.store.versions_of(subject).rev();
         versions.filter(move |found| with_deleted || !found.version.is_deleted)
     }
 
-    pub(super) fn choose(&self, subject: &Subject, chosen: Chosen, with_deleted: bool) -> Result<Found<'a>, Refusal> {
+    pub(super) fn choose(
+        &self,
+        subject: &Subject,
+        chosen: Chosen,
+        with_deleted: bool,
+    ) -> Result<NamedVersion<'a>, Refusal> {
         let latest = self.newest_first(subject, with_deleted).next();
         let latest = latest.ok_or_else(|| Refusal::NoSubject {
             subject: subject.clone(),

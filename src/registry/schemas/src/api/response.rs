@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::error::Refusal;
 use crate::{
     formats::Format,
-    store::{Found, Metadata, Record, Reference, RuleSet, Subject},
+    store::{Metadata, NamedVersion, Record, Reference, RuleSet, Subject},
 };
 
 /// Bytes of an error's message, which may quote what the request has sent.
@@ -111,7 +111,7 @@ pub(super) struct Shown<'a> {
 }
 
 impl<'a> Shown<'a> {
-    pub(super) fn of(found: Found<'a>) -> Self {
+    pub(super) fn of(found: NamedVersion<'a>) -> Self {
         let schema = &found.version.schema;
         Self {
             subject: Some(&found.name.subject),
@@ -128,7 +128,7 @@ impl<'a> Shown<'a> {
     }
 
     /// Without the schema's contents.
-    pub(super) fn identity_of(found: Found<'a>) -> Self {
+    pub(super) fn identity_of(found: NamedVersion<'a>) -> Self {
         Self {
             references: &[],
             metadata: None,

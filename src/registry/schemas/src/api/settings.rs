@@ -4,7 +4,7 @@
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
 
-use super::{access::Operation, error::Refusal, request::Request, response::Decision, route::SettingRoute};
+use super::{access::Operation, error::Refusal, request::RegistryRequest, response::Decision, route::SettingRoute};
 use crate::store::{Config, Key, Mode, Record, Subject};
 
 /// Bytes of a request that changes settings.
@@ -20,7 +20,11 @@ const SETTINGS: [&str; 7] = [
     "overrideRuleSet",
 ];
 
-pub(super) fn config(request: &Request<'_>, subject: &Subject, route: SettingRoute) -> Result<Decision, Refusal> {
+pub(super) fn config(
+    request: &RegistryRequest<'_>,
+    subject: &Subject,
+    route: SettingRoute,
+) -> Result<Decision, Refusal> {
     need_right(request, subject, route)?;
     let store = request.store;
     let own = store.own_config(subject);
@@ -42,7 +46,7 @@ pub(super) fn config(request: &Request<'_>, subject: &Subject, route: SettingRou
 }
 
 /// What the request does not name keeps its value.
-fn set_config(request: &Request<'_>, subject: &Subject) -> Result<Decision, Refusal> {
+fn set_config(request: &RegistryRequest<'_>, subject: &Subject) -> Result<Decision, Refusal> {
     if request.body.len() > BODY_BYTES_MAX {
         let bytes_max = BODY_BYTES_MAX;
         return Err(Refusal::LongRequest { bytes_max });
@@ -90,7 +94,7 @@ fn read_config(given: &Map<String, Value>) -> Result<Config, Refusal> {
     })
 }
 
-pub(super) fn mode(request: &Request<'_>, subject: &Subject, route: SettingRoute) -> Result<Decision, Refusal> {
+pub(super) fn mode(request: &RegistryRequest<'_>, subject: &Subject, route: SettingRoute) -> Result<Decision, Refusal> {
     need_right(request, subject, route)?;
     let store = request.store;
     let own = store.own_mode(subject);
@@ -113,7 +117,7 @@ pub(super) fn mode(request: &Request<'_>, subject: &Subject, route: SettingRoute
 }
 
 /// The mode of the request's body, if the subject may enter it.
-fn read_mode(request: &Request<'_>, subject: &Subject) -> Result<Mode, Refusal> {
+fn read_mode(request: &RegistryRequest<'_>, subject: &Subject) -> Result<Mode, Refusal> {
     #[derive(Deserialize)]
     struct Body {
         #[serde(default)]
@@ -138,7 +142,7 @@ fn read_word<T: DeserializeOwned>(given: &Value) -> Result<T, String> {
     serde_json::from_value(word.to_ascii_uppercase().into()).map_err(|_| word.to_owned())
 }
 
-fn need_right(request: &Request<'_>, subject: &Subject, route: SettingRoute) -> Result<(), Refusal> {
+fn need_right(request: &RegistryRequest<'_>, subject: &Subject, route: SettingRoute) -> Result<(), Refusal> {
     match route {
         SettingRoute::Get if subject.is_context() => Ok(()),
         SettingRoute::Get => request.rights.need(Operation::Describe, subject),

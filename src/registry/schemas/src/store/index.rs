@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, ops::Bound};
 use super::subject::VersionName;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord, Debug)]
-struct Entry<K> {
+struct IndexEntry<K> {
     key: K,
     /// `None` only in the bound of a search, where it sorts before all versions.
     version: Option<VersionName>,
@@ -14,7 +14,7 @@ struct Entry<K> {
 /// One set for all keys, because most keys have one version, and a set for each would take ten times
 /// the memory.
 #[derive(Debug)]
-pub(super) struct Index<K>(BTreeSet<Entry<K>>);
+pub(super) struct Index<K>(BTreeSet<IndexEntry<K>>);
 
 impl<K> Default for Index<K> {
     fn default() -> Self {
@@ -25,7 +25,7 @@ impl<K> Default for Index<K> {
 impl<K: Ord + Clone> Index<K> {
     pub(super) fn set(&mut self, key: K, version: &VersionName, is_present: bool) {
         let version = Some(version.clone());
-        let entry = Entry { key, version };
+        let entry = IndexEntry { key, version };
         if is_present {
             self.0.insert(entry);
         } else {
@@ -34,7 +34,7 @@ impl<K: Ord + Clone> Index<K> {
     }
 
     pub(super) fn get(&self, key: K) -> impl Iterator<Item = &VersionName> {
-        let start = Entry {
+        let start = IndexEntry {
             key: key.clone(),
             version: None,
         };

@@ -41,7 +41,7 @@ struct IdInContext {
 
 /// A version and its name.
 #[derive(Clone, Copy)]
-pub(crate) struct Found<'a> {
+pub(crate) struct NamedVersion<'a> {
     pub(crate) name: &'a VersionName,
     pub(crate) version: &'a Version,
 }
@@ -249,30 +249,32 @@ impl Store {
 
 /// Queries. Each includes the softly deleted versions.
 impl Store {
-    pub(crate) fn version(&self, name: &VersionName) -> Option<Found<'_>> {
+    pub(crate) fn version(&self, name: &VersionName) -> Option<NamedVersion<'_>> {
         let (name, version) = self.versions.get_key_value(name)?;
-        Some(Found { name, version })
+        Some(NamedVersion { name, version })
     }
 
-    pub(crate) fn all_versions(&self) -> impl Iterator<Item = Found<'_>> {
-        self.versions.iter().map(|(name, version)| Found { name, version })
+    pub(crate) fn all_versions(&self) -> impl Iterator<Item = NamedVersion<'_>> {
+        self.versions
+            .iter()
+            .map(|(name, version)| NamedVersion { name, version })
     }
 
-    pub(crate) fn versions_of(&self, subject: &Subject) -> impl DoubleEndedIterator<Item = Found<'_>> + use<'_> {
+    pub(crate) fn versions_of(&self, subject: &Subject) -> impl DoubleEndedIterator<Item = NamedVersion<'_>> + use<'_> {
         let versions = self.versions.range(all_numbers(subject));
-        versions.map(|(name, version)| Found { name, version })
+        versions.map(|(name, version)| NamedVersion { name, version })
     }
 
     /// The versions of a subject, or of all subjects of a context.
-    pub(crate) fn within(&self, scope: &Subject) -> impl Iterator<Item = Found<'_>> {
+    pub(crate) fn within(&self, scope: &Subject) -> impl Iterator<Item = NamedVersion<'_>> {
         let is_within =
             move |subject: &Subject| subject == scope || scope.is_context() && subject.context == scope.context;
         let versions = self.versions.range(scope.version(i32::MIN)..);
         let versions = versions.take_while(move |(name, _)| is_within(&name.subject));
-        versions.map(|(name, version)| Found { name, version })
+        versions.map(|(name, version)| NamedVersion { name, version })
     }
 
-    pub(crate) fn with_id(&self, context: &Context, id: i32) -> impl Iterator<Item = Found<'_>> + use<'_> {
+    pub(crate) fn with_id(&self, context: &Context, id: i32) -> impl Iterator<Item = NamedVersion<'_>> + use<'_> {
         let context = context.clone();
         self.by_id
             .get(IdInContext { id, context })
@@ -280,22 +282,22 @@ impl Store {
     }
 
     /// Those that have the GUID, or would derive it.
-    pub(crate) fn with_guid(&self, guid: Uuid) -> impl Iterator<Item = Found<'_>> {
+    pub(crate) fn with_guid(&self, guid: Uuid) -> impl Iterator<Item = NamedVersion<'_>> {
         self.by_guid.get(guid).map(|name| self.indexed(name))
     }
 
     /// Those that have the GUID. Without any, those that would derive it.
-    pub(crate) fn named_by_guid(&self, guid: Uuid) -> impl Iterator<Item = Found<'_>> {
-        let has_it = move |found: &Found<'_>| found.version.guid == guid;
+    pub(crate) fn named_by_guid(&self, guid: Uuid) -> impl Iterator<Item = NamedVersion<'_>> {
+        let has_it = move |found: &NamedVersion<'_>| found.version.guid == guid;
         let is_held = self.with_guid(guid).any(|found| has_it(&found));
         self.with_guid(guid).filter(move |found| !is_held || has_it(found))
     }
 
-    pub(crate) fn referring_to(&self, target: &VersionName) -> impl Iterator<Item = Found<'_>> + use<'_> {
+    pub(crate) fn referring_to(&self, target: &VersionName) -> impl Iterator<Item = NamedVersion<'_>> + use<'_> {
         self.by_reference.get(target.clone()).map(|name| self.indexed(name))
     }
 
-    fn indexed(&self, name: &VersionName) -> Found<'_> {
+    fn indexed(&self, name: &VersionName) -> NamedVersion<'_> {
         self.version(name).expect("an index names only stored versions")
     }
 

@@ -7,7 +7,7 @@ use std::{
 
 use futures_lite::future::{self, block_on};
 use millrace_schemas::{
-    AppendError, Call, Fetched, Log, Record, Replica, SkippedRecord, Standing, Unavailable, Unrestricted,
+    AppendError, Call, Fetched, Record, Replica, SchemaLog, SkippedRecord, Standing, Unavailable, Unrestricted,
 };
 use millrace_values::SchemaId;
 use serde_json::Value;
@@ -69,7 +69,7 @@ impl<'a> Link<'a> {
     }
 }
 
-impl Log for Link<'_> {
+impl SchemaLog for Link<'_> {
     async fn read(&mut self, offset: i64) -> Result<Fetched, Unavailable> {
         self.step().await?;
         let topic = self.topic.borrow();

@@ -1,4 +1,4 @@
-//! Avro. [`parse()`] reads a schema into [`types`]. For decoding, those become a table of [`Node`]s,
+//! Avro. [`parse()`] reads a schema into [`types`]. For decoding, those become a table of [`TypeNode`]s,
 //! by which [`value`] reads a value straight into JSON.
 //!
 //! The crate `apache-avro` cannot do this: it drops the order of properties, which is part of a
@@ -28,13 +28,13 @@ const TEXT_COPIES: usize = 4;
 /// What decoding needs of a schema.
 pub(crate) struct Table {
     /// The first ones are the schema's definitions, in their order.
-    nodes: Vec<Node>,
+    nodes: Vec<TypeNode>,
     root: usize,
     name: String,
 }
 
 /// A type. It refers to other types by their index.
-enum Node {
+enum TypeNode {
     Null,
     Boolean,
     Int,
@@ -74,7 +74,7 @@ impl Table {
         }
         let schema = parse(text, references, Strictness::Stored)?;
         // The places are taken first, because a record's fields may refer to the record.
-        let mut nodes = Vec::from_iter(schema.definitions.values().map(|_| Node::Null));
+        let mut nodes = Vec::from_iter(schema.definitions.values().map(|_| TypeNode::Null));
         for (index, definition) in schema.definitions.values().enumerate() {
             nodes[index] = defined(definition, &mut nodes);
         }
@@ -90,7 +90,7 @@ impl Table {
     pub(crate) fn write(&self, mut bytes: &[u8], json: &mut Json<'_>) -> Result<&str, ValueError> {
         match self.nodes[self.root] {
             // Confluent's serializers write a schema of plain bytes without the length.
-            Node::Bytes { size: None } => json.bytes(std::mem::take(&mut bytes))?,
+            TypeNode::Bytes { size: None } => json.bytes(std::mem::take(&mut bytes))?,
             _ => value::write(&self.nodes, self.root, &mut bytes, json)?,
         }
         match bytes.is_empty() {
@@ -110,7 +110,7 @@ fn estimated_bytes(text: &str) -> usize {
     TEXT_COPIES * text.len() + text.bytes().map(of_sign).sum::<usize>()
 }
 
-fn defined(definition: &Definition, nodes: &mut Vec<Node>) -> Node {
+fn defined(definition: &Definition, nodes: &mut Vec<TypeNode>) -> TypeNode {
     let properties = &definition.properties;
     match &definition.body {
         Body::Record { fields, .. } => {
@@ -118,39 +118,39 @@ fn defined(definition: &Definition, nodes: &mut Vec<Node>) -> Node {
                 let comma = if position > 0 { "," } else { "" };
                 (format!("{comma}{}:", quoted(name)), add(&field.field_type, nodes))
             });
-            Node::Record(fields.collect())
+            TypeNode::Record(fields.collect())
         }
-        Body::Enum { symbols, .. } => Node::Enum(symbols.iter().map(|symbol| quoted(symbol)).collect()),
-        Body::Fixed { size: 16 } if logical_type(properties) == Some("uuid") => Node::Uuid,
+        Body::Enum { symbols, .. } => TypeNode::Enum(symbols.iter().map(|symbol| quoted(symbol)).collect()),
+        Body::Fixed { size: 16 } if logical_type(properties) == Some("uuid") => TypeNode::Uuid,
         Body::Fixed { size } => bytes(Some(*size as usize), properties),
     }
 }
 
 /// Returns the index of the type's node. The levels of JSON bound the recursion.
-fn add(added: &Type, nodes: &mut Vec<Node>) -> usize {
+fn add(added: &Type, nodes: &mut Vec<TypeNode>) -> usize {
     let node = match added {
         Type::Named(index) => return *index,
         Type::Primitive { name, properties } => match *name {
-            "null" => Node::Null,
-            "boolean" => Node::Boolean,
-            "int" => Node::Int,
-            "long" => Node::Long,
-            "float" => Node::Float,
-            "double" => Node::Double,
-            "string" => Node::String,
+            "null" => TypeNode::Null,
+            "boolean" => TypeNode::Boolean,
+            "int" => TypeNode::Int,
+            "long" => TypeNode::Long,
+            "float" => TypeNode::Float,
+            "double" => TypeNode::Double,
+            "string" => TypeNode::String,
             "bytes" => bytes(None, properties),
             other => unreachable!("{other} is not among the primitive types"),
         },
-        Type::Array { items, .. } => Node::Array(add(items, nodes)),
-        Type::Map { values, .. } => Node::Map(add(values, nodes)),
-        Type::Union(branches) => Node::Union(branches.iter().map(|branch| add(branch, nodes)).collect()),
+        Type::Array { items, .. } => TypeNode::Array(add(items, nodes)),
+        Type::Map { values, .. } => TypeNode::Map(add(values, nodes)),
+        Type::Union(branches) => TypeNode::Union(branches.iter().map(|branch| add(branch, nodes)).collect()),
     };
     nodes.push(node);
     nodes.len() - 1
 }
 
 /// A decimal with an invalid precision or scale is plain bytes, as Avro's specification says.
-fn bytes(size: Option<usize>, properties: &Members) -> Node {
+fn bytes(size: Option<usize>, properties: &Members) -> TypeNode {
     let number = |name: &str| match properties.get(name)? {
         // Some tools put their numbers in quotes.
         ordered_json::Json::Number(digits) | ordered_json::Json::String(digits) => digits.parse::<u32>().ok(),
@@ -159,12 +159,12 @@ fn bytes(size: Option<usize>, properties: &Members) -> Node {
     let scale = number("scale").unwrap_or(0);
     let is_valid = number("precision").is_some_and(|precision| precision > 0 && precision >= scale);
     if is_valid && logical_type(properties) == Some("decimal") {
-        Node::Decimal {
+        TypeNode::Decimal {
             size,
             scale: scale as usize,
         }
     } else {
-        Node::Bytes { size }
+        TypeNode::Bytes { size }
     }
 }
 

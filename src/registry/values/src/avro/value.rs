@@ -5,34 +5,39 @@
 
 use uuid::Uuid;
 
-use super::Node;
+use super::TypeNode;
 use crate::{error::ValueError, json::Json};
 
 /// Takes one value of the type `nodes[index]` from `input`.
-pub(super) fn write(nodes: &[Node], index: usize, input: &mut &[u8], json: &mut Json<'_>) -> Result<(), ValueError> {
+pub(super) fn write(
+    nodes: &[TypeNode],
+    index: usize,
+    input: &mut &[u8],
+    json: &mut Json<'_>,
+) -> Result<(), ValueError> {
     match &nodes[index] {
-        Node::Null => json.raw(b"null"),
-        Node::Boolean => match array(input)? {
+        TypeNode::Null => json.raw(b"null"),
+        TypeNode::Boolean => match array(input)? {
             [0] => json.raw(b"false"),
             [1] => json.raw(b"true"),
             _ => Err(ValueError::mismatch("a boolean is neither 0 nor 1")),
         },
-        Node::Int => match i32::try_from(long(input)?) {
+        TypeNode::Int => match i32::try_from(long(input)?) {
             Ok(number) => json.scalar(number),
             Err(_) => Err(ValueError::mismatch("an int has more than 32 bits")),
         },
-        Node::Long => json.scalar(long(input)?),
-        Node::Float => json.float(f32::from_le_bytes(array(input)?)),
-        Node::Double => json.float(f64::from_le_bytes(array(input)?)),
-        Node::String => json.text(string(input)?),
-        Node::Bytes { size } => json.bytes(bytes(input, *size)?),
-        Node::Decimal { size, scale } => json.decimal(bytes(input, *size)?, *scale),
-        Node::Uuid => {
+        TypeNode::Long => json.scalar(long(input)?),
+        TypeNode::Float => json.float(f32::from_le_bytes(array(input)?)),
+        TypeNode::Double => json.float(f64::from_le_bytes(array(input)?)),
+        TypeNode::String => json.text(string(input)?),
+        TypeNode::Bytes { size } => json.bytes(bytes(input, *size)?),
+        TypeNode::Decimal { size, scale } => json.decimal(bytes(input, *size)?, *scale),
+        TypeNode::Uuid => {
             json.text((Uuid::from_bytes(array(input)?).hyphenated()).encode_lower(&mut Uuid::encode_buffer()))
         }
-        Node::Enum(symbols) => json.raw(choice(input, symbols)?.as_bytes()),
-        Node::Union(variants) => write(nodes, *choice(input, variants)?, input, json),
-        Node::Record(fields) => {
+        TypeNode::Enum(symbols) => json.raw(choice(input, symbols)?.as_bytes()),
+        TypeNode::Union(variants) => write(nodes, *choice(input, variants)?, input, json),
+        TypeNode::Record(fields) => {
             json.open(b'{')?;
             for (key, field) in fields {
                 json.raw(key.as_bytes())?;
@@ -40,7 +45,7 @@ pub(super) fn write(nodes: &[Node], index: usize, input: &mut &[u8], json: &mut 
             }
             json.close(b'}')
         }
-        Node::Array(item) => {
+        TypeNode::Array(item) => {
             json.open(b'[')?;
             blocks(input, |input| {
                 json.element()?;
@@ -48,7 +53,7 @@ pub(super) fn write(nodes: &[Node], index: usize, input: &mut &[u8], json: &mut 
             })?;
             json.close(b']')
         }
-        Node::Map(value) => {
+        TypeNode::Map(value) => {
             json.open(b'{')?;
             blocks(input, |input| {
                 json.key(string(input)?)?;

@@ -1,6 +1,6 @@
 use std::time::{Duration, Instant};
 
-use millrace_values::{Cache, Part, SchemaId, Subject, TypeId};
+use millrace_values::{Cache, KeyOrValue, SchemaId, Subject, TypeId};
 use serde_json::json;
 
 use crate::decoder;
@@ -53,8 +53,8 @@ fn one_slow_failure_or_many_quick_ones_pause_lookups() {
 #[test]
 fn subjects_share_no_schema_and_only_the_pause_after_a_hang() {
     let (mut cache, now) = (Cache::default(), Instant::now());
-    let subjects =
-        [("a", Part::Key), ("a", Part::Value), ("b", Part::Key)].map(|(topic, part)| Subject::of(topic, part));
+    let subjects = [("a", KeyOrValue::Key), ("a", KeyOrValue::Value), ("b", KeyOrValue::Key)]
+        .map(|(topic, part)| Subject::of(topic, part));
     let [keys, values, _] = subjects.each_ref().map(Some);
     let is_settled =
         |cache: &Cache, number| (subjects.each_ref()).map(|it| cache.get(Some(it), id(number), || now).is_some());

@@ -8,7 +8,7 @@ mod registry;
 
 use std::{collections::HashMap, iter, thread};
 
-use millrace_values::{Decoder, Framed, Part, SchemaError, SchemaId, ValueError, load};
+use millrace_values::{Decoder, Framed, KeyOrValue, SchemaError, SchemaId, ValueError, load};
 use serde_json::json;
 
 const BYTES_MAX: usize = 1 << 20;
@@ -35,7 +35,7 @@ fn decoder(kind: &str, schema: &str, references: &[(&str, &str)]) -> Result<Deco
 /// The type's name and the JSON of a value with the id 1.
 fn decode(decoder: &Decoder, payload: &[u8]) -> Result<String, ValueError> {
     let (bytes, mut out) = ([&[0, 0, 0, 0, 1], payload].concat(), b"before ".to_vec());
-    let framed = Framed::of(Part::Value, &bytes, iter::empty()).expect("it has an id");
+    let framed = Framed::of(KeyOrValue::Value, &bytes, iter::empty()).expect("it has an id");
     let written = on_small_stack(|| decoder.write_json(&framed, &mut out, BYTES_MAX));
     let text = String::from_utf8(out).expect("JSON is UTF-8");
     let json = text.strip_prefix("before ").expect("it appends");
@@ -80,7 +80,10 @@ fn an_id_is_in_a_header_or_before_the_value() {
         let headers = headers.iter().map(|(name, value)| (name.as_bytes(), Some(*value)));
         Framed::of(part, bytes, headers).map(|framed| framed.id().to_string())
     };
-    assert_eq!(id(Part::Key, &[0, 0, 0, 1, 2], &[]).as_deref(), Some("schema 258"));
+    assert_eq!(
+        id(KeyOrValue::Key, &[0, 0, 0, 1, 2], &[]).as_deref(),
+        Some("schema 258")
+    );
     for plain in [
         &b"text"[..],
         &[0, 0, 0, 1],
@@ -88,16 +91,19 @@ fn an_id_is_in_a_header_or_before_the_value() {
         &[0, 255, 0, 0, 1],
         &[1; 20],
     ] {
-        assert_eq!(id(Part::Value, plain, &[]), None);
+        assert_eq!(id(KeyOrValue::Value, plain, &[]), None);
     }
     let guid = [("__value_schema_id", &[1; 17][..])];
     let expected = "schema 01010101-0101-0101-0101-010101010101";
-    assert_eq!(id(Part::Value, &[0, 0, 0, 0, 9], &guid).as_deref(), Some(expected));
-    assert_eq!(id(Part::Key, b"text", &guid), None);
+    assert_eq!(
+        id(KeyOrValue::Value, &[0, 0, 0, 0, 9], &guid).as_deref(),
+        Some(expected)
+    );
+    assert_eq!(id(KeyOrValue::Key, b"text", &guid), None);
     let layout = [("rkyv.layout", &[0xab; 8][..]), ("rkyv", &[0; 9])];
     assert_eq!(
-        id(Part::Value, &[0, 0, 0, 0, 9], &layout).as_deref(),
+        id(KeyOrValue::Value, &[0, 0, 0, 0, 9], &layout).as_deref(),
         Some("layout abababababababab")
     );
-    assert_eq!(id(Part::Key, b"text", &layout), None);
+    assert_eq!(id(KeyOrValue::Key, b"text", &layout), None);
 }

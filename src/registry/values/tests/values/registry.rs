@@ -1,4 +1,4 @@
-use millrace_values::{Part, SchemaError, SchemaId, Subject, limits::REFERENCES_MAX, load};
+use millrace_values::{KeyOrValue, SchemaError, SchemaId, Subject, limits::REFERENCES_MAX, load};
 use serde_json::json;
 
 /// Loads from a registry in which each schema refers to the subject that `next` names for the number
@@ -44,7 +44,7 @@ fn references_are_in_the_context_of_their_schema_unless_they_name_one() {
         ("/subjects/%3A.eu%3Ac/versions/1?deleted=true", schema("", &[])),
     ]
     .into_iter();
-    let loaded = load(Some(&Subject::of("t", Part::Key)), SchemaId::Number(7), |path| {
+    let loaded = load(Some(&Subject::of("t", KeyOrValue::Key)), SchemaId::Number(7), |path| {
         let (expected, response) = responses.next().expect("no further request");
         assert_eq!(path, expected);
         Ok(Some(response.to_string().into()))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::node::{ANYTHING, Graph, Node, NodeId, Types};
+use super::node::{ANYTHING, Graph, NodeId, SchemaNode, Types};
 use crate::formats::{error::FormatError, work::Budget};
 
 #[derive(Clone)]
@@ -61,7 +61,7 @@ impl<'a> Case<'a> {
         1 + self.ids.len() + self.undecided.len()
     }
 
-    pub(super) fn nodes(&self) -> impl Iterator<Item = &'a Node> {
+    pub(super) fn nodes(&self) -> impl Iterator<Item = &'a SchemaNode> {
         self.ids.iter().map(|id| &self.graph.nodes[*id])
     }
 
@@ -71,7 +71,7 @@ impl<'a> Case<'a> {
 }
 
 /// If `enum` contradicts `type`, the schema is still compared by both, and is not taken as `false`.
-fn types_of_values(node: &Node) -> Types {
+fn types_of_values(node: &SchemaNode) -> Types {
     let listed = node.values.iter().flat_map(|values| values.values());
     let listed = listed.fold(Types::NONE, |types, value_type| types.with(*value_type));
     if listed.overlaps(node.types()) {

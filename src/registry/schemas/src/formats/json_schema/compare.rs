@@ -7,7 +7,7 @@ use indexmap::IndexSet;
 
 use super::{
     case::Case,
-    node::{ANYTHING, Graph, Node, NodeId, Types},
+    node::{ANYTHING, Graph, NodeId, SchemaNode, Types},
     scalars::{self, KeywordMismatch},
 };
 use crate::{
@@ -35,10 +35,10 @@ pub(crate) fn compare(reader: &Graph, writer: &Graph, budget: &mut Budget) -> Re
     let mut breaks = Breaks::default();
     match comparison.accepts(reader.root, vec![writer.root]) {
         Ok(()) => {}
-        Err(Failure::Mismatch(found)) => {
+        Err(CompareFailure::Mismatch(found)) => {
             breaks.add(format_args!("at `${}`, {}", found.path, found.cause), found.advice)
         }
-        Err(Failure::Limit(error)) => return Err(error),
+        Err(CompareFailure::Limit(error)) => return Err(error),
     }
     Ok(breaks)
 }
@@ -51,12 +51,12 @@ struct Mismatch {
     advice: &'static str,
 }
 
-enum Failure {
+enum CompareFailure {
     Mismatch(Mismatch),
     Limit(FormatError),
 }
 
-impl Failure {
+impl CompareFailure {
     fn because(cause: &str, advice: &'static str) -> Self {
         Self::Mismatch(Mismatch {
             path: String::new(),
@@ -76,13 +76,13 @@ impl Failure {
     }
 }
 
-impl From<FormatError> for Failure {
+impl From<FormatError> for CompareFailure {
     fn from(error: FormatError) -> Self {
         Self::Limit(error)
     }
 }
 
-type Verdict = Result<(), Failure>;
+type Verdict = Result<(), CompareFailure>;
 
 /// That a schema of the reader accepts the values which satisfy some schemas of the writer.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -119,7 +119,7 @@ impl<'a> Comparison<'a> {
             writers,
         };
         if let Some(mismatch) = self.refuted.get(&claim) {
-            return Err(Failure::Mismatch(mismatch.clone()));
+            return Err(CompareFailure::Mismatch(mismatch.clone()));
         }
         let (position, is_new) = self.assumed.insert_full(claim.clone());
         if !is_new {
@@ -127,7 +127,7 @@ impl<'a> Comparison<'a> {
         }
         let case = Case::of(self.writer, &claim.writers, self.budget)?;
         let verdict = self.covers(reader, &case);
-        if let Err(Failure::Mismatch(mismatch)) = &verdict {
+        if let Err(CompareFailure::Mismatch(mismatch)) = &verdict {
             self.budget.spend(20)?;
             self.assumed.truncate(position);
             self.refuted.insert(claim, mismatch.clone());
@@ -142,7 +142,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Checks the case as a whole, or else each branch of one of its choices.
-    fn covers_in_some_way(&mut self, reader: &'a Node, case: &Case<'a>) -> Verdict {
+    fn covers_in_some_way(&mut self, reader: &'a SchemaNode, case: &Case<'a>) -> Verdict {
         if case.types == Types::NONE {
             return Ok(());
         }
@@ -152,7 +152,7 @@ impl<'a> Comparison<'a> {
         self.depth += 1;
         let mut verdict = self.covers_whole(reader, case);
         for choice in &case.undecided {
-            if !matches!(verdict, Err(Failure::Mismatch(_))) {
+            if !matches!(verdict, Err(CompareFailure::Mismatch(_))) {
                 break;
             }
             verdict = case.branches(*choice).iter().try_for_each(|branch| {
@@ -164,10 +164,10 @@ impl<'a> Comparison<'a> {
         verdict
     }
 
-    fn covers_whole(&mut self, reader: &'a Node, case: &Case<'a>) -> Verdict {
+    fn covers_whole(&mut self, reader: &'a SchemaNode, case: &Case<'a>) -> Verdict {
         self.budget.spend(scalars::steps(reader, case))?;
         if let Some(KeywordMismatch { cause, advice }) = scalars::compare(self.reader, reader, case) {
-            return Err(Failure::because(&cause, advice));
+            return Err(CompareFailure::because(&cause, advice));
         }
         if case.types.overlaps(Types::ARRAY) {
             self.covers_items(reader, case)?;
@@ -182,14 +182,14 @@ impl<'a> Comparison<'a> {
         reader.not.map_or(Ok(()), |excluded| self.excludes(excluded, case))
     }
 
-    fn covers_choice(&mut self, reader: &Node, case: &Case<'a>) -> Verdict {
+    fn covers_choice(&mut self, reader: &SchemaNode, case: &Case<'a>) -> Verdict {
         let has_choice = |is_one_of| {
             case.nodes()
                 .any(|node| !node.any_of.is_empty() && node.is_one_of == is_one_of)
         };
         if reader.is_one_of && has_choice(false) && !has_choice(true) && self.share_a_type(&reader.any_of)? {
             let cause = "a value of the writer's `anyOf` may satisfy two branches of the reader's `oneOf`";
-            return Err(Failure::because(cause, "keep `anyOf`"));
+            return Err(CompareFailure::because(cause, "keep `anyOf`"));
         }
         // Each type that the writer lists may have a branch of its own.
         if case.types == Types::ALL {
@@ -214,7 +214,7 @@ impl<'a> Comparison<'a> {
         let mut deepest: Option<Mismatch> = None;
         for branch in branches {
             match self.covers(*branch, case) {
-                Err(Failure::Mismatch(mismatch)) => {
+                Err(CompareFailure::Mismatch(mismatch)) => {
                     if mismatch.path.len() > deepest.as_ref().map_or(0, |deepest| deepest.path.len()) {
                         deepest = Some(mismatch);
                     }
@@ -222,10 +222,10 @@ impl<'a> Comparison<'a> {
                 verdict => return verdict,
             }
         }
-        Err(deepest.map(Failure::Mismatch).unwrap_or_else(|| {
+        Err(deepest.map(CompareFailure::Mismatch).unwrap_or_else(|| {
             let types = case.types.describe();
             let cause = format!("no branch of the reader's `oneOf` or `anyOf` accepts every {types} of the writer");
-            Failure::because(&cause, "keep the writer's branches")
+            CompareFailure::because(&cause, "keep the writer's branches")
         }))
     }
 
@@ -238,11 +238,11 @@ impl<'a> Comparison<'a> {
             self.swap_roles();
             let verdict = self.accepts(never_written, vec![excluded]);
             self.swap_roles();
-            if !matches!(verdict, Err(Failure::Mismatch(_))) {
+            if !matches!(verdict, Err(CompareFailure::Mismatch(_))) {
                 return verdict;
             }
         }
-        Err(Failure::because(
+        Err(CompareFailure::because(
             "the reader's `not` excludes more than the writer's",
             "narrow or remove it",
         ))
@@ -253,7 +253,7 @@ impl<'a> Comparison<'a> {
         self.is_swapped = !self.is_swapped;
     }
 
-    fn covers_items(&mut self, reader: &Node, case: &Case<'a>) -> Verdict {
+    fn covers_items(&mut self, reader: &SchemaNode, case: &Case<'a>) -> Verdict {
         let lengths = case.nodes().chain([reader]).map(|node| node.first_items.len());
         let listed_count = lengths.max().unwrap_or(0);
         for index in 0..=listed_count {
@@ -270,7 +270,7 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    fn covers_listed_properties(&mut self, reader: &Node, case: &Case<'a>) -> Verdict {
+    fn covers_listed_properties(&mut self, reader: &SchemaNode, case: &Case<'a>) -> Verdict {
         let constrains_others = reader.other_properties != ANYTHING || !reader.pattern_properties.is_empty();
         let written = case.nodes().filter(|_| constrains_others);
         let only_written = written.flat_map(|node| node.properties.keys());
@@ -296,7 +296,7 @@ impl<'a> Comparison<'a> {
     }
 
     /// Two different patterns are taken to match different names.
-    fn covers_other_properties(&mut self, reader: &Node, case: &Case<'a>) -> Verdict {
+    fn covers_other_properties(&mut self, reader: &SchemaNode, case: &Case<'a>) -> Verdict {
         let patterns = case
             .nodes()
             .chain([reader])
@@ -312,7 +312,7 @@ impl<'a> Comparison<'a> {
         verdict.map_err(|failure| failure.below(".<additionalProperties>"))
     }
 
-    fn schemas_of_property(&mut self, node: &Node, name: &str) -> Result<Vec<NodeId>, FormatError> {
+    fn schemas_of_property(&mut self, node: &SchemaNode, name: &str) -> Result<Vec<NodeId>, FormatError> {
         self.budget.spend(1 + name.len() / 64)?;
         let mut schemas = Vec::from_iter(node.properties.get(name).copied());
         for (pattern, entry) in &node.pattern_properties {

@@ -7,7 +7,7 @@ use regex_lite::RegexBuilder;
 
 use super::{
     addresses::{Addresses, Located},
-    node::{ANYTHING, Graph, NOTHING, Node, NodeId, NumberBound, PatternProperty, Types},
+    node::{ANYTHING, Graph, NOTHING, NodeId, NumberBound, PatternProperty, SchemaNode, Types},
 };
 use crate::{
     formats::{
@@ -28,14 +28,14 @@ pub(super) fn compile<'a>(
     strictness: Strictness,
     budget: &mut Budget,
 ) -> Result<Graph, FormatError> {
-    let nothing = Node {
+    let nothing = SchemaNode {
         types: Some(Types::NONE),
-        ..Node::default()
+        ..SchemaNode::default()
     };
     let mut compiler = Compiler {
         addresses,
         budget,
-        nodes: vec![Node::default(), nothing],
+        nodes: vec![SchemaNode::default(), nothing],
         ids: HashMap::new(),
         waiting: Vec::new(),
     };
@@ -54,7 +54,7 @@ pub(super) fn compile<'a>(
 }
 
 /// Whether some schemas apply each other to the same value, on which a validator would never end.
-fn has_endless_cycle(nodes: &[Node]) -> bool {
+fn has_endless_cycle(nodes: &[SchemaNode]) -> bool {
     let applied = |id: NodeId| nodes[id].all_of.iter().chain(&nodes[id].any_of).chain(&nodes[id].not);
     let mut user_counts = vec![0_usize; nodes.len()];
     (0..nodes.len()).flat_map(applied).for_each(|id| user_counts[*id] += 1);
@@ -71,7 +71,7 @@ fn has_endless_cycle(nodes: &[Node]) -> bool {
 }
 
 /// A schema that has an id, and no node yet.
-struct Waiting<'a> {
+struct UncompiledSchema<'a> {
     id: NodeId,
     located: Located<'a>,
     keywords: &'a Members,
@@ -80,10 +80,10 @@ struct Waiting<'a> {
 struct Compiler<'a, 'b> {
     addresses: &'b Addresses<'a>,
     budget: &'b mut Budget,
-    nodes: Vec<Node>,
+    nodes: Vec<SchemaNode>,
     ids: HashMap<*const Json, NodeId>,
     /// A list, because a chain of `$ref`s can be longer than the stack allows.
-    waiting: Vec<Waiting<'a>>,
+    waiting: Vec<UncompiledSchema<'a>>,
 }
 
 impl<'a> Compiler<'a, '_> {
@@ -98,13 +98,13 @@ impl<'a> Compiler<'a, '_> {
         if let Some(id) = self.ids.get(&std::ptr::from_ref(located.json)) {
             return Ok(*id);
         }
-        let id = self.add(Node::default())?;
+        let id = self.add(SchemaNode::default())?;
         self.ids.insert(located.json, id);
-        self.waiting.push(Waiting { id, located, keywords });
+        self.waiting.push(UncompiledSchema { id, located, keywords });
         Ok(id)
     }
 
-    fn add(&mut self, node: Node) -> Result<NodeId, FormatError> {
+    fn add(&mut self, node: SchemaNode) -> Result<NodeId, FormatError> {
         if self.nodes.len() >= SUBSCHEMAS_MAX {
             return Err(FormatError::TooMany {
                 count_max: SUBSCHEMAS_MAX,
@@ -116,10 +116,15 @@ impl<'a> Compiler<'a, '_> {
     }
 
     /// Unless `is_strict`, an invalid keyword constrains nothing.
-    fn compile_node(&mut self, at: Located<'a>, keywords: &'a Members, is_strict: bool) -> Result<Node, FormatError> {
-        let mut node = Node {
+    fn compile_node(
+        &mut self,
+        at: Located<'a>,
+        keywords: &'a Members,
+        is_strict: bool,
+    ) -> Result<SchemaNode, FormatError> {
+        let mut node = SchemaNode {
             has_default: keywords.contains_key("default"),
-            ..Node::default()
+            ..SchemaNode::default()
         };
         let is_only_reference = keywords.contains_key("$ref") && !applies_siblings_of_references(at.document);
         for (keyword, value) in keywords {
@@ -137,7 +142,7 @@ impl<'a> Compiler<'a, '_> {
 
     fn read_keyword(
         &mut self,
-        node: &mut Node,
+        node: &mut SchemaNode,
         keyword: &str,
         at: Located<'a>,
         siblings: &Members,
@@ -186,10 +191,10 @@ impl<'a> Compiler<'a, '_> {
                 node.is_one_of = keyword == "oneOf";
             }
             "anyOf" | "oneOf" => {
-                let second_choice = Node {
+                let second_choice = SchemaNode {
                     any_of: self.listed_schemas(at)?,
                     is_one_of: keyword == "oneOf",
-                    ..Node::default()
+                    ..SchemaNode::default()
                 };
                 node.all_of.push(self.add(second_choice)?);
             }
@@ -236,7 +241,7 @@ impl<'a> Compiler<'a, '_> {
         Ok(entries)
     }
 
-    fn read_dependencies(&mut self, node: &mut Node, at: Located<'a>) -> Result<(), FormatError> {
+    fn read_dependencies(&mut self, node: &mut SchemaNode, at: Located<'a>) -> Result<(), FormatError> {
         for (name, value) in object(at.json)? {
             if let Json::Array(_) = value {
                 node.dependent_required.insert(name.clone(), strings(value)?);

@@ -14,7 +14,7 @@ pub(super) const ANYTHING: NodeId = 0;
 pub(super) const NOTHING: NodeId = 1;
 
 pub(crate) struct Graph {
-    pub(super) nodes: Vec<Node>,
+    pub(super) nodes: Vec<SchemaNode>,
     pub(super) root: NodeId,
 }
 
@@ -103,7 +103,7 @@ pub(super) struct PatternProperty {
 
 /// The default has no constraint but `types`.
 #[derive(Default)]
-pub(super) struct Node {
+pub(super) struct SchemaNode {
     /// `None` allows all.
     pub(super) types: Option<Types>,
     /// `enum` or `const`: each value in one spelling, and its type.
@@ -139,7 +139,7 @@ pub(super) struct Node {
     pub(super) not: Option<NodeId>,
 }
 
-impl Node {
+impl SchemaNode {
     pub(super) fn types(&self) -> Types {
         self.types.unwrap_or(Types::ALL)
     }

@@ -8,7 +8,7 @@ use std::{
 
 use super::{
     case::Case,
-    node::{Count, Graph, Node, NumberBound, Types},
+    node::{Count, Graph, NumberBound, SchemaNode, Types},
 };
 
 /// Doubles do not divide exactly: 0.3 / 0.1 is below 3.
@@ -25,7 +25,7 @@ fn mismatch(cause: impl Into<String>, advice: &'static str) -> KeywordMismatch {
     KeywordMismatch { cause, advice }
 }
 
-pub(super) fn compare(graph: &Graph, reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
+pub(super) fn compare(graph: &Graph, reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
     let applies = |types| writer.types.overlaps(types);
     compare_types(reader, writer)
         .or_else(|| compare_values(reader, writer))
@@ -36,14 +36,14 @@ pub(super) fn compare(graph: &Graph, reader: &Node, writer: &Case<'_>) -> Option
 }
 
 /// The steps that [`compare`] may take.
-pub(super) fn steps(reader: &Node, writer: &Case<'_>) -> usize {
+pub(super) fn steps(reader: &SchemaNode, writer: &Case<'_>) -> usize {
     let dependencies: usize = reader.dependent_required.values().map(|names| 1 + names.len()).sum();
     let values = writer.nodes().filter_map(|node| node.values.as_ref());
     let value_count: usize = values.map(BTreeMap::len).sum();
     writer.size() * (2 + reader.required.len() + dependencies) + value_count
 }
 
-fn compare_types(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
+fn compare_types(reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
     let refused = writer.types.without(reader.types());
     if refused == Types::NONE {
         return None;
@@ -71,7 +71,7 @@ fn compare_types(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
     })
 }
 
-fn compare_values(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
+fn compare_values(reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
     let allowed = reader.values.as_ref()?;
     let mut reason = mismatch(
         "the reader lists the allowed values, but the writer does not",
@@ -90,7 +90,7 @@ fn compare_values(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
     Some(reason)
 }
 
-fn compare_numbers(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
+fn compare_numbers(reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
     for bound in &reader.minimums {
         let mut written = writer.nodes().flat_map(|node| &node.minimums);
         if !written.any(|written| implies(written, bound, Ordering::Greater)) {
@@ -122,7 +122,7 @@ fn implies(written: &NumberBound, read: &NumberBound, inward: Ordering) -> bool 
     order == inward || order == Ordering::Equal && (written.is_exclusive || !read.is_exclusive)
 }
 
-fn compare_strings(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
+fn compare_strings(reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
     compare_counts(reader, writer, "Length", |node| node.length).or_else(|| {
         let pattern = reader.pattern.as_ref()?;
         let is_written = writer.nodes().any(|node| node.pattern.as_ref() == Some(pattern));
@@ -135,14 +135,14 @@ fn compare_strings(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> 
     })
 }
 
-fn compare_arrays(reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
+fn compare_arrays(reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
     if reader.has_unique_items && !writer.nodes().any(|node| node.has_unique_items) {
         return Some(mismatch("only the reader has `uniqueItems`", "remove it"));
     }
     compare_counts(reader, writer, "Items", |node| node.item_count)
 }
 
-fn compare_objects(graph: &Graph, reader: &Node, writer: &Case<'_>) -> Option<KeywordMismatch> {
+fn compare_objects(graph: &Graph, reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
     let is_always_written = |name: &String| writer.nodes().any(|node| node.required.contains(name));
     let has_default = |name: &String| (reader.properties.get(name)).is_some_and(|id| graph.nodes[*id].has_default);
     if let Some(name) = (reader.required.iter()).find(|name| !is_always_written(name) && !has_default(name)) {
@@ -171,10 +171,10 @@ fn compare_objects(graph: &Graph, reader: &Node, writer: &Case<'_>) -> Option<Ke
 
 /// `counted` is what follows `min` and `max` in the keywords.
 fn compare_counts(
-    reader: &Node,
+    reader: &SchemaNode,
     writer: &Case<'_>,
     counted: &str,
-    count_of: fn(&Node) -> Count,
+    count_of: fn(&SchemaNode) -> Count,
 ) -> Option<KeywordMismatch> {
     let Count { min, max } = count_of(reader);
     if min > writer.nodes().map(|node| count_of(node).min).max().unwrap_or(0) {

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use super::{
     descriptor::{Enum, Field, File, Message},
-    source::Source,
+    source::ProtoFile,
     symbols::{Symbols, join},
 };
 use crate::formats::{
@@ -12,7 +12,7 @@ use crate::formats::{
     work::Budget,
 };
 
-pub(super) fn check(sources: &[Source], symbols: &Symbols<'_>, budget: &mut Budget) -> Result<(), FormatError> {
+pub(super) fn check(sources: &[ProtoFile], symbols: &Symbols<'_>, budget: &mut Budget) -> Result<(), FormatError> {
     let file = symbols.own_file;
     let mut checker = Checker {
         symbols,
@@ -30,12 +30,12 @@ pub(super) fn check(sources: &[Source], symbols: &Symbols<'_>, budget: &mut Budg
 }
 
 /// The schema's own file, its imports, and what those import publicly.
-fn visible_files(sources: &[Source]) -> Result<HashSet<*const File>, FormatError> {
+fn visible_files(sources: &[ProtoFile]) -> Result<HashSet<*const File>, FormatError> {
     let own = &sources[0].file;
     let mut visible = HashSet::from([std::ptr::from_ref(own)]);
     let mut waiting: Vec<&String> = own.imports.iter().collect();
     while let Some(path) = waiting.pop() {
-        let Some(Source { file, .. }) = sources.iter().find(|source| source.path == *path) else {
+        let Some(ProtoFile { file, .. }) = sources.iter().find(|source| source.path == *path) else {
             refuse!("the import `{path}` is not built in; register that file, and add a reference with this name");
         };
         if visible.insert(file) {

@@ -20,7 +20,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use prost::Message;
 
 pub(super) use self::source::is_descriptor;
-use self::{print::Style, source::Source, symbols::Symbols};
+use self::{print::Style, source::ProtoFile, symbols::Symbols};
 use super::{
     error::FormatError,
     work::{Breaks, Budget, Referenced, Strictness},
@@ -31,7 +31,7 @@ const DESCRIPTOR_NAME: &str = "default";
 
 pub(crate) struct Schema {
     /// The schema's own file, and then all that it imports, directly or not.
-    sources: Vec<Source>,
+    sources: Vec<ProtoFile>,
 }
 
 pub(super) fn parse(

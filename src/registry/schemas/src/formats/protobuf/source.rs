@@ -39,7 +39,7 @@ const META: &str = r#"syntax = "proto3"; package confluent; import "google/proto
 static DESCRIPTOR_FILE: LazyLock<File> =
     LazyLock::new(|| convert(built_in_file(DESCRIPTOR_PATH).expect("the file is built in")));
 
-pub(super) struct Source {
+pub(super) struct ProtoFile {
     /// Empty for the schema's own file.
     pub(super) path: String,
     pub(super) file: File,
@@ -57,12 +57,16 @@ pub(crate) fn is_descriptor(text: &str) -> bool {
 }
 
 /// The first source is the schema's own. An import that cannot be found has no source.
-pub(super) fn load(text: &str, references: &[Referenced<'_>], budget: &mut Budget) -> Result<Vec<Source>, FormatError> {
+pub(super) fn load(
+    text: &str,
+    references: &[Referenced<'_>],
+    budget: &mut Budget,
+) -> Result<Vec<ProtoFile>, FormatError> {
     let file = parse(text, budget)?;
     let mut waiting = file.imports.clone();
     let mut seen = HashSet::new();
     let path = String::new();
-    let mut sources = vec![Source { path, file }];
+    let mut sources = vec![ProtoFile { path, file }];
     while let Some(path) = waiting.pop() {
         budget.spend(1 + references.len())?;
         if !seen.insert(path.clone()) {
@@ -74,7 +78,7 @@ pub(super) fn load(text: &str, references: &[Referenced<'_>], budget: &mut Budge
         };
         if let Some(file) = file {
             waiting.extend(file.imports.iter().cloned());
-            sources.push(Source { path, file });
+            sources.push(ProtoFile { path, file });
         }
     }
     Ok(sources)

@@ -7,7 +7,7 @@ use indexmap::IndexMap;
 
 use super::{
     descriptor::{Enum, Field, File, Message},
-    source::{Source, descriptor_file},
+    source::{ProtoFile, descriptor_file},
 };
 use crate::{
     formats::{
@@ -53,7 +53,7 @@ pub(super) struct Symbols<'a> {
 }
 
 impl<'a> Symbols<'a> {
-    pub(super) fn of(sources: &'a [Source], budget: &mut Budget) -> Result<Self, FormatError> {
+    pub(super) fn of(sources: &'a [ProtoFile], budget: &mut Budget) -> Result<Self, FormatError> {
         let mut symbols = Self {
             own_file: &sources[0].file,
             declared: IndexMap::new(),

@@ -40,26 +40,26 @@ pub(crate) fn interpret(
         let setting = uninterpreted(field.payload)?;
         match compiler.encode_path(&format!("google.protobuf.{kind}"), &setting.path, &setting.value) {
             Ok(bytes) => compiled.extend(bytes),
-            Err(Failure::Unknown) => compiled.extend_from_slice(unchanged),
-            Err(Failure::Limit(error)) => return Err(error),
+            Err(OptionFailure::Unknown) => compiled.extend_from_slice(unchanged),
+            Err(OptionFailure::Limit(error)) => return Err(error),
         }
     }
     Ok(compiled)
 }
 
-enum Failure {
+enum OptionFailure {
     Unknown,
     Limit(FormatError),
 }
 
-impl From<FormatError> for Failure {
+impl From<FormatError> for OptionFailure {
     fn from(error: FormatError) -> Self {
         Self::Limit(error)
     }
 }
 
 /// A field or an extension of a message.
-struct Member<'a> {
+struct InterpretedField<'a> {
     field: &'a Field,
     /// The message or enum of its values.
     named_type: Option<Symbol<'a>>,
@@ -73,11 +73,11 @@ struct Compiler<'a> {
 
 impl<'a> Compiler<'a> {
     /// The field of `message` that sets what `path` names to `value`.
-    fn encode_path(&mut self, message: &str, path: &[NamePart], value: &Value) -> Result<Vec<u8>, Failure> {
+    fn encode_path(&mut self, message: &str, path: &[NamePart], value: &Value) -> Result<Vec<u8>, OptionFailure> {
         let (first, rest) = path
             .split_first()
             .filter(|_| path.len() <= DEPTH_MAX)
-            .ok_or(Failure::Unknown)?;
+            .ok_or(OptionFailure::Unknown)?;
         let member = if first.is_extension {
             self.find_extension(message, &first.name_part)?
         } else {
@@ -87,51 +87,56 @@ impl<'a> Compiler<'a> {
         if rest.is_empty() {
             self.encode_value(&member, value, &mut encoded)?;
         } else {
-            let inner = self.encode_path(member.named_type.ok_or(Failure::Unknown)?.name, rest, value)?;
+            let inner = self.encode_path(member.named_type.ok_or(OptionFailure::Unknown)?.name, rest, value)?;
             wire::put_bytes(member.field.number().cast_unsigned(), &inner, &mut encoded);
         }
         Ok(encoded)
     }
 
-    fn find_field(&mut self, message: &str, name: &str) -> Result<Member<'a>, Failure> {
+    fn find_field(&mut self, message: &str, name: &str) -> Result<InterpretedField<'a>, OptionFailure> {
         let Some(Item::Message(definition)) = self.symbols.get(message).map(|symbol| symbol.item) else {
-            return Err(Failure::Unknown);
+            return Err(OptionFailure::Unknown);
         };
         self.budget.spend(1 + definition.fields.len() / 8)?;
         let field = definition.fields.iter().find(|field| field.name == name);
-        self.member(field.ok_or(Failure::Unknown)?, message)
+        self.member(field.ok_or(OptionFailure::Unknown)?, message)
     }
 
-    fn find_extension(&mut self, message: &str, name: &str) -> Result<Member<'a>, Failure> {
+    fn find_extension(&mut self, message: &str, name: &str) -> Result<InterpretedField<'a>, OptionFailure> {
         let found = self.symbols.find_extension(name, self.scope, self.budget)?;
-        let symbol = found.ok_or(Failure::Unknown)?;
+        let symbol = found.ok_or(OptionFailure::Unknown)?;
         let Item::Extension(field) = symbol.item else {
-            return Err(Failure::Unknown);
+            return Err(OptionFailure::Unknown);
         };
         match self.symbols.extension_of(message, field.number()) {
             Some(extension) if extension.name == symbol.name => self.member(field, symbol.scope()),
-            _ => Err(Failure::Unknown),
+            _ => Err(OptionFailure::Unknown),
         }
     }
 
-    fn member(&mut self, field: &'a Field, scope: &str) -> Result<Member<'a>, Failure> {
+    fn member(&mut self, field: &'a Field, scope: &str) -> Result<InterpretedField<'a>, OptionFailure> {
         let number = field.number().cast_unsigned();
         let is_valid = (prost::encoding::MIN_TAG..=prost::encoding::MAX_TAG).contains(&number);
         if !is_valid || number == UNINTERPRETED || field.field_type() == Type::Group {
-            return Err(Failure::Unknown);
+            return Err(OptionFailure::Unknown);
         }
         let named_type = match field.type_name.as_str() {
             "" => None,
             name => Some(
                 self.symbols
                     .find_type(name, scope, self.budget)?
-                    .ok_or(Failure::Unknown)?,
+                    .ok_or(OptionFailure::Unknown)?,
             ),
         };
-        Ok(Member { field, named_type })
+        Ok(InterpretedField { field, named_type })
     }
 
-    fn encode_value(&mut self, member: &Member<'_>, value: &Value, output: &mut Vec<u8>) -> Result<(), Failure> {
+    fn encode_value(
+        &mut self,
+        member: &InterpretedField<'_>,
+        value: &Value,
+        output: &mut Vec<u8>,
+    ) -> Result<(), OptionFailure> {
         let number = member.field.number().cast_unsigned();
         let scalar = member.field.field_type();
         match (value, member.named_type) {
@@ -153,19 +158,19 @@ impl<'a> Compiler<'a> {
             }
             (Value::Word(word), Some(symbol)) => {
                 let Item::Enum(choice) = symbol.item else {
-                    return Err(Failure::Unknown);
+                    return Err(OptionFailure::Unknown);
                 };
                 self.budget.spend(choice.values.len() / 8)?;
                 let named = choice.values.iter().find(|value| value.name == *word);
                 let bits = named.map(|value| i64::from(value.number()).cast_unsigned());
                 let bits = bits.or_else(|| wire::bits_of(Type::Enum, word));
-                wire::put_bits(number, Type::Enum, bits.ok_or(Failure::Unknown)?, output);
+                wire::put_bits(number, Type::Enum, bits.ok_or(OptionFailure::Unknown)?, output);
             }
             (Value::Word(word), None) => {
                 wire::put_bits(
                     number,
                     scalar,
-                    wire::bits_of(scalar, word).ok_or(Failure::Unknown)?,
+                    wire::bits_of(scalar, word).ok_or(OptionFailure::Unknown)?,
                     output,
                 );
             }
@@ -173,7 +178,7 @@ impl<'a> Compiler<'a> {
             (Value::String(bytes), None) if scalar == Type::String && str::from_utf8(bytes).is_ok() => {
                 wire::put_bytes(number, bytes, output);
             }
-            _ => return Err(Failure::Unknown),
+            _ => return Err(OptionFailure::Unknown),
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use prost_types::{MessageOptions, UninterpretedOption, uninterpreted_option::Nam
 
 use super::{
     text,
-    value::{DEPTH_MAX, Entry, Setting, UNINTERPRETED, Value},
+    value::{DEPTH_MAX, NamedValue, Setting, UNINTERPRETED, Value},
     wire::{self, Payload},
 };
 use crate::formats::{
@@ -26,7 +26,7 @@ pub(crate) fn read(
     symbols: &Symbols<'_>,
     budget: &mut Budget,
 ) -> Result<Vec<Setting>, FormatError> {
-    let mut reader = Reader { symbols, budget };
+    let mut reader = OptionReader { symbols, budget };
     let mut settings = Vec::new();
     for (number, payloads) in reader.split(encoded)? {
         if number == UNINTERPRETED {
@@ -82,7 +82,7 @@ pub(super) fn uninterpreted(payload: Payload<'_>) -> Result<Setting, FormatError
 }
 
 /// A field or an extension of a message.
-struct Member<'a> {
+struct MessageField<'a> {
     /// The full name of an extension.
     name: &'a str,
     is_extension: bool,
@@ -90,12 +90,12 @@ struct Member<'a> {
     scope: &'a str,
 }
 
-struct Reader<'a> {
+struct OptionReader<'a> {
     symbols: &'a Symbols<'a>,
     budget: &'a mut Budget,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> OptionReader<'a> {
     /// The payloads of each field number.
     fn split<'e>(&mut self, mut encoded: &'e [u8]) -> Result<BTreeMap<u32, Vec<Payload<'e>>>, FormatError> {
         self.budget.spend(encoded.len())?;
@@ -107,14 +107,14 @@ impl<'a> Reader<'a> {
         Ok(fields)
     }
 
-    fn find_member(&mut self, message: &str, number: u32) -> Result<Member<'a>, FormatError> {
+    fn find_member(&mut self, message: &str, number: u32) -> Result<MessageField<'a>, FormatError> {
         let number = number.cast_signed();
         if let Some(symbol) = self.symbols.get(message)
             && let Item::Message(definition) = symbol.item
         {
             self.budget.spend(definition.fields.len() / 8)?;
             if let Some(field) = definition.fields.iter().find(|field| field.number() == number) {
-                return Ok(Member {
+                return Ok(MessageField {
                     name: &field.name,
                     is_extension: false,
                     field,
@@ -125,7 +125,7 @@ impl<'a> Reader<'a> {
         if let Some(symbol) = self.symbols.extension_of(message, number)
             && let Item::Extension(field) = symbol.item
         {
-            return Ok(Member {
+            return Ok(MessageField {
                 name: symbol.name,
                 is_extension: true,
                 field,
@@ -138,7 +138,7 @@ impl<'a> Reader<'a> {
     /// One value, unless the field is repeated.
     fn read_values(
         &mut self,
-        member: &Member<'_>,
+        member: &MessageField<'_>,
         payloads: &[Payload<'_>],
         depth: usize,
     ) -> Result<Vec<Value>, FormatError> {
@@ -205,7 +205,7 @@ impl<'a> Reader<'a> {
             } else {
                 values.pop()
             };
-            entries.extend(value.map(|value| Entry { name, value }));
+            entries.extend(value.map(|value| NamedValue { name, value }));
         }
         Ok(Value::Message(entries))
     }

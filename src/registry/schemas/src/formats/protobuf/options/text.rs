@@ -3,7 +3,7 @@
 
 use millrace_values::ordered_json::string_len;
 
-use super::value::{DEPTH_MAX, Entry, Value};
+use super::value::{DEPTH_MAX, NamedValue, Value};
 use crate::formats::error::{FormatError, refuse};
 
 /// `tokens` is what stands between the braces.
@@ -57,7 +57,7 @@ impl<'a> Parser<'a> {
             let name = self.parse_name()?;
             self.take_if(":");
             let value = self.parse_value(depth + 1)?;
-            entries.push(Entry { name, value });
+            entries.push(NamedValue { name, value });
             _ = self.take_if(",") || self.take_if(";");
         }
         Ok(Value::Message(entries))

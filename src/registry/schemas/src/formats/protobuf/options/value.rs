@@ -18,11 +18,11 @@ pub(super) enum Value {
     /// A number or an identifier.
     Word(String),
     String(Vec<u8>),
-    Message(Vec<Entry>),
+    Message(Vec<NamedValue>),
     List(Vec<Value>),
 }
 
-pub(super) struct Entry {
+pub(super) struct NamedValue {
     /// An extension's name is in square brackets.
     pub(super) name: String,
     pub(super) value: Value,
