@@ -3,13 +3,13 @@
 use std::{io, sync::Arc};
 
 use millrace_broker::{
-    config::{BrokerSettings, StaticSettings},
     kafka::service::{Clients, Service},
     router::Router,
     server::{self, Monitoring, MonitoringError, ServeError},
     shard::context::Shared,
 };
 use millrace_monitoring::{self as monitoring, Bound, Monitor};
+use millrace_settings::{BrokerSettings, StaticSettings};
 
 /// The sockets of `admin.listen` and `registry.listen`, from when they are bound until their threads start.
 #[derive(Default)]

@@ -12,7 +12,6 @@ use std::{
 
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
 use millrace_broker::{
-    config::{self, BrokerSettings, ConfigError, LogFormat, StaticSettings, Surroundings},
     host::{doctor, memory},
     logging::{self, AuditFile},
     server::journal_folder,
@@ -48,6 +47,7 @@ use millrace_cli::{
     store_check, surroundings_of, tune,
 };
 use millrace_client::requests::{tell, terminal};
+use millrace_settings::{BrokerSettings, ConfigError, LogFormat, StaticSettings, Surroundings};
 use rustix::fs::Mode;
 use serde_json::json;
 
@@ -362,10 +362,10 @@ fn main() -> ExitCode {
         }
         Command::ManPages { dir, output } => finish(man_pages(&dir, output)),
         Command::Settings { toml: false, output } => print(
-            &report(output, &config::as_json(), config::for_terminal()),
+            &report(output, &millrace_settings::as_json(), millrace_settings::for_terminal()),
             ExitCode::SUCCESS,
         ),
-        Command::Settings { toml: true, .. } => print(&config::as_toml(), ExitCode::SUCCESS),
+        Command::Settings { toml: true, .. } => print(&millrace_settings::as_toml(), ExitCode::SUCCESS),
         Command::Completions { shell, output } => {
             let script = completions(shell);
             print(&report(output, &json!({ "script": script }), script), ExitCode::SUCCESS)

@@ -18,10 +18,10 @@ use std::{
     time::Duration,
 };
 
-use millrace_broker::config::Sources;
 use millrace_client::requests::wire;
 use millrace_net::kafka::messages::ProduceRequest;
 use millrace_records::writer::{BatchWriter, NO_PRODUCER};
+use millrace_settings::Sources;
 
 /// Real time for each unit of the shard's. Its clock does not stop, because a write to a busy disk waits for a timer.
 const SLOWDOWN: u32 = 100;

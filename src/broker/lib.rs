@@ -1,5 +1,4 @@
-//! The Millrace broker: configuration, shards and the messages between them, one handler per Kafka
-//! API.
+//! The Millrace broker: shards and the messages between them, and one handler per Kafka API.
 //!
 //! Layers, each of which knows only those before it: [`shard`] is what all know of the shard they
 //! run on; [`replication`] keeps replicas in step; [`partitions`] appends to them and reads them;
@@ -10,15 +9,14 @@
 //! `reads` are lower layers; [`mirror`] copies other clusters; [`kafka`] serves the protocol;
 //! [`server`] starts and stops all of it.
 //!
-//! Below them, [`router`] carries work between shards, [`config`] is the one table of settings,
-//! [`host`] looks at the machine and [`data_dir`] at the data folder. [`commands`] is how
-//! administrative commands travel.
+//! Below them, [`router`] carries work between shards, [`host`] looks at the machine and [`data_dir`]
+//! at the data folder. [`commands`] is how administrative commands travel. The settings are in
+//! [`millrace_settings`].
 //!
 //! The commands and the console get the schemas of records through [`schema_registry`].
 
 pub mod commands;
 pub mod compaction;
-pub mod config;
 pub mod coordinator;
 pub mod data_dir;
 pub mod error;
@@ -32,7 +30,6 @@ pub mod mirror;
 pub mod node;
 pub mod partitions;
 pub mod peers;
-pub mod random;
 pub mod registry_topic;
 pub mod replication;
 pub mod router;

@@ -3,14 +3,13 @@
 
 use std::borrow::Cow;
 
+use millrace_settings::LogFormat;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::{
     Registry,
     filter::{Targets, filter_fn},
     layer::Filter,
 };
-
-use crate::config::LogFormat;
 
 /// A crate that `millrace` re-exports.
 #[derive(Clone, Copy)]

@@ -10,6 +10,7 @@ use std::{
 };
 
 use millrace_cluster::metadata::Image;
+use millrace_settings::LogFormat;
 use tracing::{Level, Metadata, Subscriber};
 use tracing_appender::non_blocking::{NonBlocking, NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::{
@@ -23,10 +24,7 @@ use tracing_subscriber::{
 };
 use uuid::Uuid;
 
-use crate::{
-    config::LogFormat,
-    log_targets::{self, Levels, Part},
-};
+use crate::log_targets::{self, Levels, Part};
 
 /// Lines that are buffered for standard error, or for a file. Further ones are dropped, so that a
 /// suspended terminal, a full pipe or a slow disk does not block a shard.

@@ -6,13 +6,15 @@ use std::{
 };
 
 use millrace_broker::{
-    config::{AdminProtocol, AuthorizerClass, BrokerSettings, SecurityProtocol, SslClientAuth, StaticSettings},
     host::{
         cgroup,
         doctor::{Finding, Level, finding},
         sizing::Sizing,
     },
     kafka::{auth::security::Security, core_ports, listen},
+};
+use millrace_settings::{
+    AdminProtocol, AuthorizerClass, BrokerSettings, SecurityProtocol, SslClientAuth, StaticSettings,
 };
 
 /// Says for each address who can connect, and what they may do.
@@ -116,7 +118,7 @@ fn of_metrics(settings: &BrokerSettings) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use millrace_broker::config::Sources;
+    use millrace_settings::Sources;
 
     fn examined(given: &[(&str, &str)]) -> Vec<(Level, String)> {
         let mut sources = Sources::default();

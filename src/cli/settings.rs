@@ -2,12 +2,10 @@
 
 use std::{collections::BTreeMap, env, ffi::OsString, path::Path};
 
-use millrace_broker::{
-    config::{ConfigError, StaticSettings, Surroundings},
-    data_dir::identity,
-};
+use millrace_broker::data_dir::identity;
 use millrace_cli_common::at::{BOOTSTRAP_VARIABLE, PROFILE_VARIABLE};
 use millrace_cluster::metadata::NodeId;
+use millrace_settings::{ConfigError, StaticSettings, Surroundings};
 
 /// Settings from a file, the environment and options, with what a container's image adds.
 ///

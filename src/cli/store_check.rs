@@ -5,7 +5,6 @@ use std::path::Path;
 use bytes::Bytes;
 use futures_lite::future::block_on;
 use millrace_broker::{
-    config::{StaticSettings, object_store::URL},
     data_dir::identity,
     host::doctor::{Finding, Level, finding},
     tiering::{
@@ -13,6 +12,7 @@ use millrace_broker::{
         store::{ObjectStore, Store, StoreError},
     },
 };
+use millrace_settings::{StaticSettings, object_store::URL};
 
 use crate::systemd_unit;
 

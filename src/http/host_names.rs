@@ -5,8 +5,8 @@
 
 use std::net::IpAddr;
 
-use millrace_broker::config::StaticSettings;
 use millrace_net::address;
+use millrace_settings::StaticSettings;
 
 /// In lower case. One that begins with `*.` stands for all names below the rest.
 pub(crate) struct HostNames(Vec<String>);

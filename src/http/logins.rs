@@ -11,16 +11,14 @@ use std::{
 };
 
 use hyper::{HeaderMap, header::AUTHORIZATION};
-use millrace_broker::{
-    config::SaslMechanism,
-    kafka::{
-        auth::{authorizer::Access, basic, password::UsedPassword, security::Security, token_keys::TokenKeys},
-        limits::connection_counts::RefusalReason,
-        linux_calls,
-    },
-    random,
+use millrace_broker::kafka::{
+    auth::{authorizer::Access, basic, password::UsedPassword, security::Security, token_keys::TokenKeys},
+    limits::connection_counts::RefusalReason,
+    linux_calls,
 };
 use millrace_cluster::access::token::TokenError;
+use millrace_net::random;
+use millrace_settings::SaslMechanism;
 use siphasher::sip128::{Hasher128, SipHasher};
 
 use crate::{first_shard::FirstShard, refusal::GateRefusal};

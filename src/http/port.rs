@@ -6,11 +6,13 @@ use std::{
 };
 
 use millrace_broker::{
-    config::{AdminProtocol, BrokerSettings, SaslMechanism, SecurityProtocol, SslClientAuth, StaticSettings},
     kafka::{auth::security::Security, listen::ListenError},
     server::MonitoringError,
 };
 use millrace_net::address;
+use millrace_settings::{
+    AdminProtocol, BrokerSettings, SaslMechanism, SecurityProtocol, SslClientAuth, StaticSettings,
+};
 
 use crate::host_names::HostNames;
 

@@ -45,13 +45,13 @@ use hyper::{
 };
 pub use millrace_broker::server::MonitoringError;
 use millrace_broker::{
-    config::{AdminProtocol, BrokerSettings, StaticSettings},
     host::priority,
     kafka::{auth::authorizer::Access, service::Service},
 };
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
 use millrace_engine::sync::concurrently;
 use millrace_http::{FirstShard, GateRefusal, Port, PortLimits, Routes, Sender};
+use millrace_settings::{AdminProtocol, BrokerSettings, StaticSettings};
 use rustix::thread::sched_setaffinity;
 
 pub use self::console::browse;

@@ -8,13 +8,15 @@ use std::{
 
 use hdrhistogram::Histogram;
 use millrace_broker::{
-    config::StaticSettings, host::clock::now_ms, host::io_driver, kafka::limits::connection_counts::ConnectionCounts,
+    host::{clock::now_ms, io_driver},
+    kafka::limits::connection_counts::ConnectionCounts,
     shard::view::View,
 };
 use millrace_cluster::{health::PartitionHealth, survival::Survival};
 use millrace_cluster::{metadata::NodeId, survival::Conditions};
 use millrace_engine::{PartitionMap, format::layout, shard::Traffic};
 use millrace_net::{kafka::errors::ResponseError, quic::PathStats};
+use millrace_settings::StaticSettings;
 use prometheus_client::registry::Unit;
 use uuid::Uuid;
 

@@ -3,7 +3,6 @@
 use std::{cell::Cell, path::Path, rc::Rc, time::Duration};
 
 use millrace_broker::{
-    config::Alterable,
     kafka::common::core_dirs::core_dir,
     node::{controller, held_names},
 };
@@ -18,6 +17,7 @@ use millrace_cluster::{
 };
 use millrace_engine::{PartitionKey, host::Host};
 use millrace_net::kafka::{errors::ResponseError, messages::alter_replica_log_dirs::*};
+use millrace_settings::Alterable;
 use uuid::Uuid;
 
 use super::{

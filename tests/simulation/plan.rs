@@ -2,15 +2,13 @@
 
 use std::{cell::RefCell, path::PathBuf, rc::Rc, sync::atomic::AtomicU64, time::Duration};
 
-use millrace_broker::{
-    config::{Sources, StaticSettings},
-    kafka::service::Buffers,
-};
+use millrace_broker::kafka::service::Buffers;
 use millrace_cluster::{
     access::acl::{Acl, Operation, PatternType, Permission, ResourceType},
     metadata::{ConfigResource, FEATURE_LEVELS, MetadataRecord, NodeId, PartitionImage},
 };
 use millrace_engine::{ShardId, disk::sim::SimRng, shard::ShardConfig};
+use millrace_settings::{Sources, StaticSettings};
 
 use crate::{
     clients::{INTRUDER_IP, PLAIN, PLAIN_NAME},

@@ -13,7 +13,6 @@ use std::{
 };
 
 use millrace_broker::{
-    config::StaticSettings,
     data_dir::power_loss::PowerLoss,
     hangups::Hangups,
     kafka::{
@@ -26,8 +25,7 @@ use millrace_broker::{
         ServeError,
         assemble::{self, Startup, Transport},
     },
-    shard::context::Shared,
-    shard::{disk_health::DiskHealth, pools::Pools},
+    shard::{context::Shared, disk_health::DiskHealth, pools::Pools},
 };
 use millrace_cluster::{
     group::GroupMemory,
@@ -38,6 +36,7 @@ use millrace_cluster::{
 use millrace_engine::{
     ShardId, device::JournalPlace, disk::sim::SimHost, host::Host, log::LogState, shard::ShardConfig,
 };
+use millrace_settings::StaticSettings;
 use uuid::Uuid;
 
 use crate::{

@@ -12,7 +12,6 @@ const BROKER: &str = "src/broker";
 /// Modules that every layer may use; they use only each other.
 const BASE: &[&str] = &[
     "commands",
-    "config",
     "data_dir",
     "error",
     "hangups",
@@ -20,7 +19,6 @@ const BASE: &[&str] = &[
     "log_rate_limiter",
     "log_targets",
     "logging",
-    "random",
     "router",
     "store",
 ];

@@ -6,11 +6,9 @@ use millrace_engine::{
     compaction::{Codecs, Packer, Reserving, TakePiece},
 };
 use millrace_net::kafka::compression::{self, CompressionError, LZ4, Level, Unpacker};
+use millrace_settings::TopicSettings;
 
-use crate::{
-    config::TopicSettings,
-    shard::decompression::{BatchLimits, DecompressionMemory, Holds},
-};
+use crate::shard::decompression::{BatchLimits, DecompressionMemory, Holds};
 
 /// Compresses at a topic's levels.
 pub(super) struct TopicCodecs {

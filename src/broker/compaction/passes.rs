@@ -7,6 +7,7 @@ use millrace_engine::{
     compaction::{CleanError, Pass, PassReport},
     host::Host,
 };
+use millrace_settings::TopicSettings;
 
 use super::{
     codecs::TopicCodecs,
@@ -14,7 +15,6 @@ use super::{
     schedule::{self, CleanerLimits, Round},
 };
 use crate::{
-    config::TopicSettings,
     replication::{
         positions::{self, Groups},
         services::Platform,

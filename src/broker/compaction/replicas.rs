@@ -7,12 +7,10 @@ use millrace_cluster::{
     metadata::{Image, NodeId, PartitionImage},
 };
 use millrace_engine::{Offset, PartitionKey, PartitionMap, host::Host};
+use millrace_settings::TopicSettings;
 
 use super::horizon::{Exchange, Horizon, Report, Standing};
-use crate::{
-    config::TopicSettings,
-    replication::{Replication, services::Platform, slot::Slot},
-};
+use crate::replication::{Replication, services::Platform, slot::Slot};
 
 /// Partitions whose policy is looked up before other tasks run. After a change of a default, each
 /// lookup reads its topic's settings again.

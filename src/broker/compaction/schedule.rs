@@ -7,12 +7,10 @@ use millrace_engine::{
     compaction::{CompactionConfig, Need},
     pool::{Allowance, Pool},
 };
+use millrace_settings::{BrokerSettings, TopicSettings};
 
 use super::horizon::Horizon;
-use crate::{
-    config::{BrokerSettings, TopicSettings},
-    shard::cleaner_stats::Backlog,
-};
+use crate::shard::cleaner_stats::Backlog;
 
 /// Smallest map of keys, bytes: with less, a pass might not get past one batch.
 const MAP_BYTES_MIN: u64 = 1 << 20;
@@ -110,10 +108,10 @@ impl Round {
 
 #[cfg(test)]
 mod tests {
+    use millrace_settings::StaticSettings;
     use uuid::Uuid;
 
     use super::*;
-    use crate::config::StaticSettings;
 
     fn horizon(is_awaited: bool) -> Horizon {
         Horizon {

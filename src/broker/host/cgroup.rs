@@ -7,7 +7,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-pub use crate::config::MEMORY_MIN;
+pub use millrace_settings::MEMORY_MIN;
 
 /// Default of the setting `memory` for a few shards on a host with enough, bytes.
 pub(crate) const MEMORY_DEFAULT: u64 = 1 << 30;

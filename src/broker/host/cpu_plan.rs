@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 
 use millrace_cluster::metadata::NodeId;
+use millrace_settings::{ConfigError, SHARD_CPUS, ShardPlacement, StaticSettings};
 
 use super::{
     cpus::{self, format_list},
     topology::Topology,
 };
-use crate::config::{ConfigError, SHARD_CPUS, ShardPlacement, StaticSettings};
 
 /// Shards for each CPU that serves interrupts. Seastar uses the same ratio.
 const SHARDS_PER_KERNEL_CPU: usize = 16;
@@ -211,8 +211,10 @@ fn start(numa_nodes: &[Option<usize>], count: usize, nodes_before: usize) -> usi
 mod tests {
     use std::fs;
 
+    use millrace_settings::Sources;
+
     use super::{super::sizing::Sizing, *};
-    use crate::{config::Sources, host::cgroup::Limit};
+    use crate::host::cgroup::Limit;
 
     /// A host that numbers its CPUs as x86 servers do: first one thread of each core, then the next.
     fn host(cpus: usize, threads: usize, numa_nodes: usize) -> Topology {

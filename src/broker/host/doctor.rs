@@ -14,19 +14,17 @@ use millrace_runtime::{
     IoDriver,
     memory::{PageKind, probe},
 };
+use millrace_settings::{MEMORY_MIN, StaticSettings};
 use serde::Serialize;
 
-use crate::{
-    config::{MEMORY_MIN, StaticSettings},
-    host::{
-        cgroup::{self, Limit},
-        cpu_plan::CpuPlan,
-        cpus::format_list,
-        huge_pages,
-        io_driver::{self, RAISE_MEMLOCK},
-        sizing::Sizing,
-        topology::Topology,
-    },
+use crate::host::{
+    cgroup::{self, Limit},
+    cpu_plan::CpuPlan,
+    cpus::format_list,
+    huge_pages,
+    io_driver::{self, RAISE_MEMLOCK},
+    sizing::Sizing,
+    topology::Topology,
 };
 
 /// Open files that are enough for many partitions and clients.

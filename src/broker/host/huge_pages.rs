@@ -1,8 +1,7 @@
 //! The pages that the shards' pools get on this host.
 
 use millrace_runtime::memory::PageKind;
-
-use crate::config::{HugePages, StaticSettings};
+use millrace_settings::{HugePages, StaticSettings};
 
 /// The best pages that the settings allow.
 pub(crate) fn allowed(settings: &StaticSettings) -> PageKind {

@@ -3,9 +3,8 @@
 use std::{fs, io};
 
 use millrace_runtime::{DriverRefusal, IoDriver};
+use millrace_settings::StaticSettings;
 use rustix::io::Errno;
-
-use crate::config::StaticSettings;
 
 /// What to do about too little locked memory.
 pub(super) const RAISE_MEMLOCK: &str = "raise it with `ulimit -l 65536`, or LimitMEMLOCK=64M in the unit file";

@@ -12,9 +12,8 @@ use std::{
 
 use millrace_net::backoff::Backoff;
 use millrace_runtime::set_of;
+use millrace_settings::ShardPlacement;
 use rustix::thread::{Pid, gettid, sched_setaffinity};
-
-use crate::config::ShardPlacement;
 
 /// Time between two looks.
 const LOOK: Duration = Duration::from_secs(5);

@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use millrace_engine::format::layout;
+use millrace_settings::{MEMORY_MIN, StaticSettings};
 
 use super::{
     cgroup::{Limit, MEMORY_DEFAULT},
     cpu_plan,
     topology::Topology,
 };
-use crate::config::{MEMORY_MIN, StaticSettings};
 
 /// Default memory for each shard. It gives a shard a journal of 64 MiB and a read cache of 48 MiB.
 const SHARD_MEMORY: u64 = 256 << 20;
@@ -115,7 +115,7 @@ mod tests {
         let mut given = StaticSettings::default();
         given.set_host_default("data.dir", &dir.path().to_string_lossy());
         assert_eq!(Sizing::on(&host, &given, Some(&limit)).shards, 63);
-        given.image = Some(crate::config::ImageUse::Own);
+        given.image = Some(millrace_settings::ImageUse::Own);
         let shards = |host: &Topology| Sizing::on(host, &given, Some(&limit)).shards;
         assert_eq!(shards(&host), 2);
         host.quota = Some(8.0);

@@ -4,8 +4,9 @@
 
 use std::net::{SocketAddr, ToSocketAddrs};
 
+use millrace_settings::StaticSettings;
+
 use super::listen::ListenError;
-use crate::config::StaticSettings;
 
 /// Fails if the client port of one of `shards` shards is the port of another setting.
 pub fn check(given: &StaticSettings, shards: usize) -> Result<(), ListenError> {
@@ -51,8 +52,9 @@ fn covers(bound: SocketAddr, other: SocketAddr) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use millrace_settings::Sources;
+
     use super::*;
-    use crate::config::Sources;
 
     #[test]
     fn the_ports_of_cores_must_stop_short_of_other_ports_on_their_address() {

@@ -16,10 +16,10 @@ use millrace_net::{
     listener::{self, Listener},
 };
 use millrace_runtime::net::TcpStream;
+use millrace_settings::BrokerSettings;
 use thiserror::Error;
 
 use crate::{
-    config::BrokerSettings,
     host::leftovers,
     kafka::{
         connection::{self, Entrance},
@@ -310,8 +310,9 @@ pub(super) async fn next_client<T>(service: &Service, accept: impl AsyncFn() -> 
 
 #[cfg(test)]
 mod tests {
+    use millrace_settings::Sources;
+
     use super::*;
-    use crate::config::Sources;
 
     #[test]
     fn clients_are_told_the_host_as_it_is_configured() {

@@ -16,13 +16,14 @@ use bytestring::ByteString;
 use millrace_engine::sync::Budget;
 use millrace_net::local::{SocketFile, SocketFileError};
 use millrace_ring::greeting;
+use millrace_settings::LocalSocketUsers;
 
 use super::{
     connection,
     listen::{self, ListenError},
     service::{Service, local::Offer},
 };
-use crate::{config::LocalSocketUsers, host::leftovers, shard::context::Shared};
+use crate::{host::leftovers, shard::context::Shared};
 
 /// Most connections of a shard that have not sent their greeting yet. Others wait in the backlog.
 const UNGREETED_MAX: u64 = 8;

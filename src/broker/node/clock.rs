@@ -11,12 +11,13 @@ use millrace_engine::{
     host::{Host, OpenMode},
     late_writes,
 };
+use millrace_settings::units::time_text;
 
 use super::{
     services::{NodePlatform, Surroundings},
     state::Node,
 };
-use crate::{config::units::time_text, shard::context::Context};
+use crate::shard::context::Context;
 
 /// How long a clock may be wrong, or unconfirmed without a warning. Messages that waited during a pause
 /// have old times.

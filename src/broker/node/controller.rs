@@ -27,6 +27,7 @@ use millrace_engine::{
     host::Host,
     sync::{Budget, Permit, WaitList},
 };
+use millrace_settings::Alterable;
 use uuid::Uuid;
 
 use super::{
@@ -36,7 +37,6 @@ use super::{
     state::Node,
 };
 use crate::{
-    config::Alterable,
     error::{BrokerError, MetadataError},
     replication::cuts,
     router::Stopping,

@@ -15,17 +15,15 @@ use millrace_cluster::{
     },
     metadata::{Broker, COMPACTION_LEVEL, ConfigResource, FEATURE_LEVELS, Image, MetadataRecord, NodeId, TopicImage},
 };
+use millrace_settings::{CleanupPolicy, TopicSettings};
 
 use super::{
     services::{NodePlatform, Surroundings},
     state::Node,
 };
-use crate::{
-    config::{CleanupPolicy, TopicSettings},
-    shard::{
-        levels::name_topics,
-        topics::{SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, is_internal},
-    },
+use crate::shard::{
+    levels::name_topics,
+    topics::{SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, is_internal},
 };
 
 /// The last record of the raise.
@@ -202,9 +200,9 @@ mod tests {
         access::acl::{Operation, Permission},
         metadata::{PartitionImage, Registration},
     };
+    use millrace_settings::Sources;
 
     use super::*;
-    use crate::config::Sources;
 
     #[test]
     fn a_clients_topic_makes_way_for_a_coordinator_with_its_partitions_settings_and_acls() {

@@ -3,9 +3,10 @@
 use std::{cell::Cell, rc::Rc};
 
 use millrace_cluster::metadata::{Image, MetadataRecord};
+use millrace_net::random;
 
 use super::{services::NodePlatform, state::Node};
-use crate::{error::BrokerError, random};
+use crate::error::BrokerError;
 
 /// The rest of this node's current block.
 #[derive(Default)]

@@ -15,6 +15,7 @@ use millrace_cluster::{
 };
 use millrace_engine::{StorageError, host::Host, memory_journal::Lost, sync::concurrently};
 use millrace_net::quic::LinkError;
+use millrace_settings::TopicSettings;
 
 use super::{
     clock, migration,
@@ -22,7 +23,6 @@ use super::{
     state::Node,
 };
 use crate::{
-    config::TopicSettings,
     data_dir::power_loss::PowerLoss,
     error::MetadataError,
     shard::{context::Context, durability::Level},

@@ -18,6 +18,7 @@ use millrace_net::{
     reloaded::Reloaded,
     text,
 };
+use millrace_settings::BrokerSettings;
 use thiserror::Error;
 use x509_parser::{parse_x509_certificate, time::ASN1Time};
 
@@ -25,7 +26,6 @@ use super::{
     Members,
     ca::{CA_DAYS, Ca},
 };
-use crate::config::BrokerSettings;
 
 /// Why there are no credentials.
 #[derive(Debug, Error)]

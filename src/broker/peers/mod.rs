@@ -27,12 +27,11 @@ use millrace_cluster::{
     raft::QuorumError,
 };
 use millrace_net::{address, quic::Endpoint};
+use millrace_settings::BrokerSettings;
 use thiserror::Error;
 
 use self::contacts::Contacts;
-use crate::{
-    config::BrokerSettings, log_rate_limiter::LogRateLimiter, replication::Replication, shard::context::Context,
-};
+use crate::{log_rate_limiter::LogRateLimiter, replication::Replication, shard::context::Context};
 
 /// Largest frame, bytes: a snapshot of the metadata.
 pub(crate) const FRAME_MAX: usize = 256 << 20;
@@ -241,8 +240,9 @@ impl Peers {
 
 #[cfg(test)]
 mod tests {
+    use millrace_settings::Sources;
+
     use super::*;
-    use crate::config::Sources;
 
     fn parse(listen: &str, peers: &str) -> Result<Members, ClusterConfigError> {
         let mut sources = Sources::default();

@@ -13,10 +13,11 @@ use millrace_net::{
     address,
     quic::{self, Endpoint, LinkError},
 };
+use millrace_settings::BrokerSettings;
 use thiserror::Error;
 
 use super::{Members, Peers, credentials::NodeCredentials, serve};
-use crate::{config::BrokerSettings, host::leftovers, replication};
+use crate::{host::leftovers, replication};
 
 /// Why a port cannot be used.
 #[derive(Debug, Error)]

@@ -7,8 +7,9 @@ use millrace_cluster::{
     },
     metadata::{ConfigResource, Image, MetadataRecord},
 };
+use millrace_settings::StaticSettings;
 
-use crate::{config::StaticSettings, shard::topics::REGISTRY_SETTINGS};
+use crate::shard::topics::REGISTRY_SETTINGS;
 
 const POLICY: &str = "cleanup.policy";
 

@@ -11,13 +11,13 @@ use millrace_cluster::{
 };
 use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host};
 use millrace_load::WatchLimits;
+use millrace_settings::ReplicaSelector;
 
 use super::{
     Replication, after, backpressure, comparing::Verdicts, deletions, link, remote_log, removals, services::Platform,
     slot::Slot, stragglers,
 };
 use crate::{
-    config::ReplicaSelector,
     shard::{context::Context, view::registered_anew},
     tiering::reads::names,
 };

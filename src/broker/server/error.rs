@@ -1,10 +1,10 @@
 //! Why a broker does not start, or stops.
 
 use millrace_engine::StorageError;
+use millrace_settings::ConfigError;
 use thiserror::Error;
 
 use crate::{
-    config::ConfigError,
     data_dir::identity::IdentityError,
     kafka::{auth::security::SecurityError, listen::ListenError},
     node::join::JoinError,

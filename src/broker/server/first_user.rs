@@ -7,10 +7,9 @@ use millrace_cluster::{
     access::scram::ScramMechanism,
     metadata::{Image, MetadataRecord},
 };
-
-use crate::{
-    config::{BrokerSettings, ConfigError, Origin, SaslMechanism, ScramUsers, StaticSettings, new_credential},
-    random,
+use millrace_net::random;
+use millrace_settings::{
+    BrokerSettings, ConfigError, Origin, SaslMechanism, ScramUsers, StaticSettings, new_credential,
 };
 
 /// `NAME:PASSWORD`, or `NAME:PASSWORD:MECHANISM`.

@@ -13,10 +13,10 @@ use millrace_engine::{
         salvage::Salvage,
     },
 };
+use millrace_settings::{ByteSize, ConfigError, StaticSettings};
 
 use super::{ServeError, sizes::Sizes, volumes};
 use crate::{
-    config::{ByteSize, ConfigError, StaticSettings},
     data_dir::{
         disks,
         identity::{self, Identity, Undo},

@@ -14,6 +14,7 @@ use millrace_cluster::{
     metadata::{Image, MetadataRecord, Registration},
 };
 use millrace_engine::{disk::linux::LinuxHost, host::Host, log::LogState};
+use millrace_settings::{ImageUse, SecurityProtocol};
 use sd_notify::NotifyState;
 
 use super::{
@@ -24,8 +25,6 @@ use super::{
     signals::notify_service_manager,
 };
 use crate::{
-    config::ImageUse,
-    config::SecurityProtocol,
     data_dir::{identity::Identity, power_loss},
     host::io_driver,
     kafka::{

@@ -3,14 +3,12 @@
 use std::net::{IpAddr, SocketAddr};
 
 use millrace_cluster::metadata::NodeId;
+use millrace_settings::{BrokerSettings, SecurityProtocol, StaticSettings};
 
 use super::ServeError;
-use crate::{
-    config::{BrokerSettings, SecurityProtocol, StaticSettings},
-    kafka::{
-        auth::security::Security,
-        listen::{self, Bound, ListenError},
-    },
+use crate::kafka::{
+    auth::security::Security,
+    listen::{self, Bound, ListenError},
 };
 
 pub(super) struct Listeners {

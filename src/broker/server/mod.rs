@@ -30,6 +30,7 @@ use std::{
 
 use millrace_cluster::metadata::{ClientListener, NodeId};
 use millrace_runtime::memory::{NodeMemory, keep_heap_on_small_pages};
+use millrace_settings::{BrokerSettings, StaticSettings};
 use rustix::fs::Mode;
 
 pub use self::error::{MonitoringError, ServeError};
@@ -40,7 +41,6 @@ use self::{
     threads::{Role, Threads},
 };
 use crate::{
-    config::{BrokerSettings, StaticSettings},
     data_dir::{
         disks,
         identity::{self, Undo},

@@ -4,9 +4,9 @@ use std::{path::Path, sync::atomic::AtomicU64};
 
 use millrace_cluster::group::GroupMemory;
 use millrace_engine::{ShardId, shard::ShardConfig};
+use millrace_settings::{BrokerSettings, ByteSize, ConfigError};
 
 use crate::{
-    config::{BrokerSettings, ByteSize, ConfigError},
     data_dir::journal_dir::FILES_MAX as FILES_OF_JOURNAL,
     host::{cgroup::Limit, doctor},
     kafka::service::Buffers,
@@ -198,8 +198,9 @@ fn has_syncfs(dir: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use millrace_settings::StaticSettings;
+
     use super::*;
-    use crate::config::StaticSettings;
 
     #[test]
     fn a_small_volume_makes_journal_files_shorter_and_then_fewer() {

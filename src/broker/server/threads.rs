@@ -11,6 +11,7 @@ use millrace_runtime::{
     Builder, IoDriver,
     memory::{NodeMemory, PoolThread},
 };
+use millrace_settings::{ShardPlacement, StaticSettings};
 
 use super::{
     ServeError,
@@ -19,7 +20,6 @@ use super::{
     signals,
 };
 use crate::{
-    config::{ShardPlacement, StaticSettings},
     host::{cpu_plan::CpuPlan, cpus, doctor, io_driver, placement::ShardThreads, sizing::Sizing, topology::Topology},
     replication::services::LinuxQuic,
 };

@@ -2,7 +2,7 @@
 
 use std::{os::unix::fs::MetadataExt, path::Path};
 
-use crate::config::StaticSettings;
+use millrace_settings::StaticSettings;
 
 /// The journals together, and the reserve, each take at most one part in so many of the data folder's volume. A
 /// volume for journals alone keeps one such part free.

@@ -21,6 +21,7 @@ use millrace_cluster::{
 };
 use millrace_engine::{disk::linux::LinuxHost, host::Host, shard::Shard, sync::WaitList};
 use millrace_load::Pressure;
+use millrace_settings::{BrokerSettings, StaticSettings, TopicSettings};
 use uuid::Uuid;
 
 use super::{
@@ -33,7 +34,6 @@ use super::{
     settings::{KnownGroups, KnownTopic},
     view::View,
 };
-use crate::config::{BrokerSettings, StaticSettings, TopicSettings};
 
 /// What all shards of this node share. Only the flags and the pools change.
 #[derive(Debug)]

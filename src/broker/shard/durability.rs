@@ -1,9 +1,9 @@
 //! What an acknowledgement promises for a topic, from its settings.
 
 use millrace_engine::{format::layout::BLOCK, memory_journal::MemoryJournalConfig};
+use millrace_settings::{BrokerSettings, Durability, TopicSettings};
 
 use super::topics::InternalTopic;
-use crate::config::{BrokerSettings, Durability, TopicSettings};
 
 /// A memory journal takes its shard's memory divided by this.
 const MEMORY_JOURNAL_SHARE: u64 = 128;
@@ -82,8 +82,10 @@ pub(super) fn memory_journal(settings: &BrokerSettings, shards: usize) -> Option
 
 #[cfg(test)]
 mod tests {
+    use millrace_settings::StaticSettings;
+
     use super::*;
-    use crate::{config::StaticSettings, shard::topics::OFFSETS_TOPIC};
+    use crate::shard::topics::OFFSETS_TOPIC;
 
     #[test]
     fn the_level_follows_the_setting_and_else_the_flush_policy() {

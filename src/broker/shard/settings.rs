@@ -15,13 +15,13 @@ use millrace_cluster::{
     metadata::{ConfigResource, Entries, Image, TopicImage, tier::Role},
 };
 use millrace_engine::{Offset, PartitionKey, host::Host, log::LogConfig};
+use millrace_settings::{BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, TopicTiering, backs_up};
 
 use super::{
     context::Context,
     durability,
     topics::{InternalTopic, REGISTRY_SETTINGS, is_internal},
 };
-use crate::config::{BrokerSettings, CleanupPolicy, GroupSources, TopicSettings, TopicTiering, backs_up};
 
 /// What a shard keeps of a topic that is in use.
 pub(super) struct KnownTopic {

@@ -9,9 +9,8 @@ use millrace_cluster::{
     share::dead_letters::ACCEPTS,
 };
 use millrace_engine::PartitionKey;
+use millrace_settings::{BrokerSettings, ByteSize};
 use uuid::Uuid;
-
-use crate::config::{BrokerSettings, ByteSize};
 
 /// Topic of the group coordinator. Unlike other topics it stays on shard 0.
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";

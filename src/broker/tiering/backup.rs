@@ -17,10 +17,10 @@ use millrace_cluster::metadata::{
     rows,
 };
 use millrace_engine::host::Host;
+use millrace_settings::{AuthorizerClass, BrokerSettings};
 
 use super::{Tiering, error::TierError};
 use crate::{
-    config::{AuthorizerClass, BrokerSettings},
     node::services::NodePlatform,
     tiering::{
         reads::{

@@ -11,7 +11,6 @@ use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, sync::Budge
 
 use super::{error::TierError, state::Tiering};
 use crate::{
-    config,
     error::BrokerError,
     node::{Node, controller, services::NodePlatform},
     replication::slot::Slot,
@@ -69,7 +68,7 @@ fn decide(image: &Image, Proposal { key, epoch, change }: &Proposal) -> Option<V
         }
         CatalogChange::Replace(_, claim) if image.row(&rows::CLAIM).as_deref() != claim.as_deref() => return None,
         CatalogChange::Replace(next, _) => {
-            let is_wanted = (next.role == Role::Tier) == config::is_tiered(image, &topic.name);
+            let is_wanted = (next.role == Role::Tier) == millrace_settings::is_tiered(image, &topic.name);
             let mut next = (next.generation == current.generation && is_wanted).then(|| next.clone())?;
             next.generation += 1;
             if (current.role, next.role) == (Role::Tier, Role::Tier) {

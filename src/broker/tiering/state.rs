@@ -14,10 +14,10 @@ use millrace_engine::{
     log::LogState,
     sync::{Budget, Usage},
 };
+use millrace_settings::BrokerSettings;
 
 use super::{backup::Stamp, commits::CommitQueue, error::TierError, scrub::Scrub, survey::CutSurvey};
 use crate::{
-    config::BrokerSettings,
     node::{Node, services::NodePlatform},
     shard::context::Context,
     tiering::reads::{Counters, MEMORY_DIVISOR, Remote, rate::RateLimit},

@@ -8,15 +8,13 @@ use millrace_cluster::metadata::{
 };
 use millrace_engine::{Offset, host::Host, log::LogConfig};
 use millrace_net::backoff::Backoff;
+use millrace_settings::TopicTiering;
 
 use super::{
     error::TierError,
     state::{Tiering, UploadProgress},
 };
-use crate::{
-    config::TopicTiering, error::BrokerError, node::services::NodePlatform, replication::slot::Slot,
-    tiering::reads::RemoteError,
-};
+use crate::{error::BrokerError, node::services::NodePlatform, replication::slot::Slot, tiering::reads::RemoteError};
 
 /// Partitions that are looked at before other tasks run.
 const TURN: usize = 64;

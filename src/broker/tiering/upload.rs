@@ -11,6 +11,7 @@ use millrace_engine::{
     log::{LogState, epoch_cache::EpochStart},
     sync::Permit,
 };
+use millrace_settings::TopicTiering;
 
 use super::{
     erasure::Erasure,
@@ -19,7 +20,6 @@ use super::{
     upkeep::{Led, Wanted},
 };
 use crate::{
-    config::TopicTiering,
     error::BrokerError,
     node::services::NodePlatform,
     tiering::reads::{

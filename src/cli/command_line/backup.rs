@@ -8,7 +8,6 @@ use std::{
 use clap::Subcommand;
 use indicatif::{HumanBytes, HumanDuration};
 use millrace_broker::{
-    config::units::{exact_time_text, parse_duration, time_text},
     host::clock::now_ms,
     tiering::{
         commands::api::{Command, Points, Problems, Taken, Verified},
@@ -16,6 +15,7 @@ use millrace_broker::{
     },
 };
 use millrace_client::requests::{ClientError, terminal::escaped};
+use millrace_settings::units::{exact_time_text, parse_duration, time_text};
 
 use super::{
     At, backup_check,

@@ -3,17 +3,15 @@
 
 use std::{collections::BTreeSet, fmt::Write, io};
 
-use millrace_broker::{
-    config::units::{exact_time_text, time_text},
-    tiering::{
-        commands::api::{Command as Backup, Extent},
-        restore::api::{Action, Choice, Command, Coordinated, Report, RestoreState, RestoredTopic, Waiting},
-    },
+use millrace_broker::tiering::{
+    commands::api::{Command as Backup, Extent},
+    restore::api::{Action, Choice, Command, Coordinated, Report, RestoreState, RestoredTopic, Waiting},
 };
 use millrace_client::requests::{
     ClientError,
     terminal::{self, escaped},
 };
+use millrace_settings::units::{exact_time_text, time_text};
 
 use super::{
     At, backup_check,

@@ -6,8 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use millrace_broker::config::units::parse_duration;
 use millrace_client::requests::{ClientError, Target, tell};
+use millrace_settings::units::parse_duration;
 use serde::Serialize;
 
 use super::At;

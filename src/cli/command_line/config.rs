@@ -7,7 +7,6 @@ use std::{
 
 use bytestring::ByteString;
 use clap::{Subcommand, ValueEnum};
-use millrace_broker::config::{tables::find_broker_setting, units};
 use millrace_cli_common::requests::Cluster;
 use millrace_client::requests::{ClientError, Connection};
 use millrace_cluster::metadata::NodeState;
@@ -19,6 +18,7 @@ use millrace_net::kafka::{
         incremental_alter_configs::{AlterConfigsResource, AlterableConfig},
     },
 };
+use millrace_settings::{tables::find_broker_setting, units};
 use serde::Serialize;
 
 use super::group::queue_settings::NamedLetters;

@@ -2,10 +2,7 @@
 
 use bytestring::ByteString;
 use clap::Subcommand;
-use millrace_broker::{
-    config::{ByteSize, units::parse_rate},
-    kafka::common::quota_entities::{CLIENT_ID, IP, USER},
-};
+use millrace_broker::kafka::common::quota_entities::{CLIENT_ID, IP, USER};
 use millrace_cli_common::requests::Cluster;
 use millrace_client::requests::ClientError;
 use millrace_cluster::access::{acl::canonical_host, quota::QuotaKey};
@@ -13,6 +10,7 @@ use millrace_net::kafka::messages::{
     AlterClientQuotasRequest, DescribeClientQuotasRequest,
     alter_client_quotas::{EntityData, EntryData, OpData},
 };
+use millrace_settings::{ByteSize, units::parse_rate};
 use serde::{Serialize, Serializer};
 
 use super::{

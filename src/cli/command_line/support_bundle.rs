@@ -8,11 +8,11 @@ use std::{
 };
 
 use millrace_broker::{
-    config::StaticSettings,
     host::{doctor, https},
     server::journal_folder,
 };
 use millrace_client::requests::terminal::escaped_lines;
+use millrace_settings::StaticSettings;
 use serde_json::json;
 use ureq::Agent;
 

@@ -8,10 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
 use clap::Subcommand;
-use millrace_broker::{
-    config::{BACKUP, StaticSettings},
-    shard::durability::Level,
-};
+use millrace_broker::shard::durability::Level;
 use millrace_cli_common::requests::{
     Cluster,
     attempts::Attempts,
@@ -27,6 +24,7 @@ use millrace_net::kafka::{
         create_topics::{CreatableTopic, CreatableTopicConfig},
     },
 };
+use millrace_settings::{BACKUP, StaticSettings};
 use serde::Serialize;
 use serde_json::json;
 

@@ -5,16 +5,14 @@ use std::{
     fmt::Write,
 };
 
-use millrace_broker::{
-    config::units::exact_time_text,
-    tiering::{
-        commands::api::{Command, FoundTopic, GroupOffset, OFFSETS_MAX, Search, TopicStep},
-        restore::api::Waiting,
-    },
+use millrace_broker::tiering::{
+    commands::api::{Command, FoundTopic, GroupOffset, OFFSETS_MAX, Search, TopicStep},
+    restore::api::Waiting,
 };
 use millrace_cli_common::requests::Cluster;
 use millrace_client::requests::{ClientError, terminal::escaped};
 use millrace_cluster::access::letter_topics::own_topic;
+use millrace_settings::units::exact_time_text;
 
 use super::{
     At, backup_check, brokers,

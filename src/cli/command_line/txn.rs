@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use bytestring::ByteString;
 use clap::{Subcommand, builder::PossibleValuesParser};
-use millrace_broker::config::units::time_text;
 use millrace_cli_common::requests::{
     Cluster,
     transactions::{self, Open, TopicPartition},
 };
 use millrace_client::requests::{ClientError, terminal::escaped};
 use millrace_net::kafka::messages::{ListTransactionsRequest, describe_transactions::TransactionState};
+use millrace_settings::units::time_text;
 use serde::Serialize;
 use serde_json::json;
 

@@ -7,19 +7,21 @@ use std::{
 
 use bytestring::ByteString;
 use clap::{Subcommand, ValueEnum};
-use millrace_broker::random;
 use millrace_cli_common::requests::Cluster;
 use millrace_client::requests::{ClientError, terminal::escaped};
 use millrace_cluster::access::scram::{ITERATIONS, ScramMechanism, readable};
-use millrace_net::kafka::{
-    errors::ResponseError,
-    messages::{
-        AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
-        alter_user_scram_credentials::{ScramCredentialDeletion, ScramCredentialUpsertion},
-        describe_user_scram_credentials::{DescribeUserScramCredentialsResult, UserName},
-    },
-};
 use millrace_net::text::{self, FILE_BYTES_MAX};
+use millrace_net::{
+    kafka::{
+        errors::ResponseError,
+        messages::{
+            AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest,
+            alter_user_scram_credentials::{ScramCredentialDeletion, ScramCredentialUpsertion},
+            describe_user_scram_credentials::{DescribeUserScramCredentialsResult, UserName},
+        },
+    },
+    random,
+};
 use serde::Serialize;
 use serde_json::json;
 

@@ -4,11 +4,9 @@ use std::time::Duration;
 
 use chrono::DateTime;
 use indicatif::HumanDuration;
-use millrace_broker::{
-    config::units::{UnitError, parse_duration},
-    host::clock::now_ms,
-};
+use millrace_broker::host::clock::now_ms;
 use millrace_client::requests::tell;
+use millrace_settings::units::{UnitError, parse_duration};
 use thiserror::Error;
 
 use crate::requests::offsets::Place;

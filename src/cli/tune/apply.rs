@@ -11,7 +11,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use millrace_broker::config::ConfigError;
+use millrace_settings::ConfigError;
 use rustix::{fs::Access, io::Errno};
 use serde::Serialize;
 

@@ -5,8 +5,8 @@ use std::{
     process::ExitCode,
 };
 
-use millrace_broker::config::{ConfigError, StaticSettings, tables::find_broker_setting};
 use millrace_cli_common::properties::name_and_value;
+use millrace_settings::{ConfigError, StaticSettings, tables::find_broker_setting};
 use serde::Serialize;
 
 use super::{

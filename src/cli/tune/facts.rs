@@ -2,11 +2,9 @@
 
 use std::path::{self, Path, PathBuf};
 
-use millrace_broker::{
-    config::{ConfigError, StaticSettings},
-    host::{cgroup, cpu_plan::CpuPlan, cpus, sizing::Sizing, topology::Topology},
-};
+use millrace_broker::host::{cgroup, cpu_plan::CpuPlan, cpus, sizing::Sizing, topology::Topology};
 use millrace_cluster::metadata::NodeId;
+use millrace_settings::{ConfigError, StaticSettings};
 
 use super::tree::{Tree, Value};
 use crate::settings::node_id_of;

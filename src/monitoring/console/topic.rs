@@ -6,7 +6,6 @@ use std::{
 };
 
 use millrace_broker::{
-    config::units,
     kafka::common::configs::{self, Effective},
     replication::calls::Channel,
     shard::view::View,
@@ -17,6 +16,7 @@ use millrace_cluster::{
     health::PartitionHealth,
     metadata::{ConfigResource, NodeId, PartitionImage, PartitionOf, TopicImage},
 };
+use millrace_settings::units;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

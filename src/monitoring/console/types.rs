@@ -10,11 +10,11 @@ use std::{
 
 use futures_lite::future;
 use millrace_broker::{
-    config::StaticSettings,
     kafka::schemas::mailbox::{Caller, Mailbox},
     schema_registry::{self, Login, Registry},
 };
 use millrace_engine::sync::Budget;
+use millrace_settings::StaticSettings;
 use millrace_values::{Decoder, SchemaId, Subject};
 
 use super::readers::Worker;

@@ -16,7 +16,6 @@ pub mod topic;
 use std::{io, rc::Rc, sync::Arc, thread};
 
 use millrace_broker::{
-    config::StaticSettings,
     kafka::{
         schemas::mailbox::Mailbox,
         service::{Clients, Service},
@@ -26,6 +25,7 @@ use millrace_broker::{
     shard::context::Shared,
 };
 use millrace_http::Port;
+use millrace_settings::StaticSettings;
 use rustix::thread::sched_setaffinity;
 
 use self::{front::Front, http::Api, keeper::Keeper, shards::Shards};

@@ -31,6 +31,7 @@ use millrace_cluster::{
     metadata::Image,
 };
 use millrace_engine::{host::Host, sync::Budget};
+use millrace_settings::BrokerSettings;
 use uuid::Uuid;
 
 pub(crate) use self::added_partitions::unstored_starts;
@@ -38,7 +39,6 @@ use self::{jobs::Jobs, machine::Response};
 pub use self::{offsets::RequestedOffset, transactions::TransactionalCommit};
 use super::runtime::{Instance, Runtime, memory_of_shard};
 use crate::{
-    config::BrokerSettings,
     error::BrokerError,
     hangups::Hangup,
     log_rate_limiter::LogRateLimiter,

@@ -16,12 +16,10 @@ use millrace_net::kafka::{
         incremental_alter_configs::{self, AlterConfigsResource, AlterableConfig},
     },
 };
+use millrace_settings::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 
 use super::{Ask, CLUSTER_DENIED, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, message};
-use crate::{
-    config::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC},
-    kafka::common::configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC},
-};
+use crate::kafka::common::configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 
 /// Operations of IncrementalAlterConfigs.
 const SET: i8 = 0;

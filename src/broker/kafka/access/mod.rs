@@ -24,6 +24,7 @@ use std::{net::IpAddr, rc::Rc, sync::Arc};
 use bytestring::ByteString;
 use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
 use millrace_net::kafka::{errors::ResponseError, messages::ApiRequest};
+use millrace_settings::{BrokerSettings, object_store};
 use uuid::Uuid;
 
 pub(super) use self::commands::guard_command;
@@ -33,12 +34,7 @@ use super::{
     errors::Failure,
     service::{Peer, Service},
 };
-use crate::{
-    config::{BrokerSettings, object_store},
-    error::BrokerError,
-    node::services::NodePlatform,
-    shard::view::View,
-};
+use crate::{error::BrokerError, node::services::NodePlatform, shard::view::View};
 
 /// A shard's metadata, settings and authorizer. The trait keeps the platform out of [`Restricted`].
 trait Rules {

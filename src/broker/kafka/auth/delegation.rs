@@ -8,8 +8,9 @@ use millrace_cluster::{
     metadata::{Image, delegation_token::DelegationToken},
 };
 use millrace_engine::host::Host;
+use millrace_net::random;
 
-use crate::{random, shard::context::Context};
+use crate::shard::context::Context;
 
 /// The longest time of a login. A token's own may be beyond what a clock can hold.
 const LOGIN_MAX: Duration = Duration::from_hours(365 * 24);

@@ -6,9 +6,8 @@ use std::{path::Path, sync::Arc};
 
 use millrace_cluster::access::principal::KerberosNameError;
 use millrace_gssapi::{Acceptance, Acceptor, GssError};
+use millrace_settings::KerberosSettings;
 use thiserror::Error;
-
-use crate::config::KerberosSettings;
 
 /// The library's record of recent logins, in the data folder. All listeners share it.
 const REPLAY_CACHE: &str = "kerberos.replays";

@@ -5,15 +5,13 @@ use std::{sync::Arc, time::Duration};
 use millrace_cluster::access::principal::MappingRules;
 use millrace_gssapi::GssError;
 use millrace_net::tls::{ClientAuth, TlsAcceptor, TlsFileError, TlsSettings};
+use millrace_settings::{
+    AuthorizerClass, BrokerSettings, SaslMechanism, SecurityProtocol, SslClientAuth, StaticSettings, StoreError,
+};
 use thiserror::Error;
 
 use super::{authorizer::Authorizer, kerberos::Kerberos, token_keys::TokenKeys};
-use crate::{
-    config::{
-        AuthorizerClass, BrokerSettings, SaslMechanism, SecurityProtocol, SslClientAuth, StaticSettings, StoreError,
-    },
-    kafka::limits::connection_counts::LimitsByAddress,
-};
+use crate::kafka::limits::connection_counts::LimitsByAddress;
 
 /// Settings for the security of clients that cannot be used.
 #[derive(Debug, Error)]

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use millrace_cluster::access::token::{self, Bearer, Expected, KeySet, TokenError};
 use millrace_net::{reloaded::Reloaded, text};
+use millrace_settings::BrokerSettings;
 
 use super::provider_keys::{ProviderKeys, log_left_out};
-use crate::config::BrokerSettings;
 
 /// Checks tokens.
 #[derive(Debug)]

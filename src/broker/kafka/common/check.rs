@@ -18,9 +18,9 @@ use millrace_net::kafka::{
     compression::{self, CompressionError, LZ4, Level, Packer, Unpacker},
     errors::ResponseError,
 };
+use millrace_settings::{CleanupPolicy, CompressionType, TimestampType, TopicSettings};
 
 use crate::{
-    config::{CleanupPolicy, CompressionType, TimestampType, TopicSettings},
     kafka::{errors::Failure, schemas::batch_ids::BatchIds, service::Service},
     node::services::NodePlatform,
     peers::FRAME_MAX,

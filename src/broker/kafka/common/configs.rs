@@ -8,13 +8,13 @@ use millrace_cluster::{
     metadata::{ConfigResource, Image, MetadataRecord, NodeId, NodeState},
 };
 use millrace_net::{address, kafka::errors::ResponseError};
+use millrace_settings::{
+    GroupSources, StaticSettings, ValueKind, check_defaults,
+    tables::{Scope, SettingRow, broker_settings, group_settings, topic_settings},
+};
 
 use super::repeats::{self, Repeats};
 use crate::{
-    config::{
-        self, GroupSources, StaticSettings, ValueKind, check_defaults,
-        tables::{Scope, SettingRow, broker_settings, group_settings, topic_settings},
-    },
     kafka::{
         errors::Failure,
         service::{Service, endpoints::node_of},
@@ -292,7 +292,7 @@ pub(super) fn check_topic(
 ) -> Result<(), ControllerError> {
     let given = &shared.static_settings;
     registry_topic::check_settings(given, image, topic, records)?;
-    config::check_topic(given, shared.node_id, image, topic, is_internal(topic), records)
+    millrace_settings::check_topic(given, shared.node_id, image, topic, is_internal(topic), records)
 }
 
 /// Checks the settings that a group has after these records against the broker's bounds.
@@ -344,9 +344,9 @@ pub(crate) fn resource(
 #[cfg(test)]
 mod tests {
     use millrace_cluster::metadata::MetadataRecord;
+    use millrace_settings::Sources;
 
     use super::*;
-    use crate::config::Sources;
 
     #[test]
     fn a_brokers_own_setting_counts_before_that_of_all() {

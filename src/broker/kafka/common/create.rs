@@ -12,6 +12,7 @@ use millrace_cluster::{
 };
 use millrace_engine::host::Host;
 use millrace_net::kafka::errors::ResponseError;
+use millrace_settings::Alterable;
 use uuid::Uuid;
 
 use super::{
@@ -19,7 +20,6 @@ use super::{
     repeats::{Named, Repeats},
 };
 use crate::{
-    config::Alterable,
     kafka::{errors::Failure, service::Service},
     node::{
         controller::{create_internal, propose_each},

@@ -8,11 +8,11 @@ use std::{
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 use millrace_engine::kafka_batch::BatchInfo;
+use millrace_settings::TopicSettings;
 
 use super::check;
 use crate::{
-    config::TopicSettings, error::BrokerError, kafka::service::Service, node::services::NodePlatform,
-    share::dead_letters::Validator,
+    error::BrokerError, kafka::service::Service, node::services::NodePlatform, share::dead_letters::Validator,
 };
 
 /// Makes a shard's service the validator of the dead letters for its partitions.

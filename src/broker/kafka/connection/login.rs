@@ -27,15 +27,20 @@ use millrace_cluster::{
 };
 use millrace_engine::{host::Host, sync::Permit};
 use millrace_gssapi::{Acceptance, GssError};
-use millrace_net::kafka::{
-    apis::Api,
-    envelope::{self, Decoded},
-    errors::ResponseError,
-    messages::{Body, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse},
+use millrace_net::{
+    kafka::{
+        apis::Api,
+        envelope::{self, Decoded},
+        errors::ResponseError,
+        messages::{
+            Body, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+        },
+    },
+    random,
 };
+use millrace_settings::{ListenerUsers, SaslMechanism};
 
 use crate::{
-    config::{ListenerUsers, SaslMechanism},
     hangups::Hangup,
     kafka::{
         auth::{
@@ -50,11 +55,10 @@ use crate::{
         service::{Reply, Service},
     },
     node::services::NodePlatform,
-    random,
 };
 
 /// Longest request before the log-in, bytes.
-const REQUEST_MAX: usize = crate::config::restrictions::LOGIN_REQUEST_BYTES_MAX;
+const REQUEST_MAX: usize = millrace_settings::restrictions::LOGIN_REQUEST_BYTES_MAX;
 /// Longest user name in a message, characters.
 const SHOWN_MAX: usize = 100;
 /// Longest time of a token that counts, s: a year.

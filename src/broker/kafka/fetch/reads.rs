@@ -4,9 +4,9 @@
 use std::{future::poll_fn, pin::Pin, rc::Rc, sync::Arc, task::Poll, time::Duration};
 
 use millrace_engine::{shard::Served, sync::concurrently, watch::Mark};
+use millrace_settings::ReplicaSelector;
 
 use crate::{
-    config::ReplicaSelector,
     error::BrokerError,
     hangups::Hangup,
     kafka::service::{Service, sessions::Partitions},

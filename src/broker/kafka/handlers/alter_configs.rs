@@ -8,9 +8,9 @@ use millrace_net::kafka::messages::{
     AlterConfigsRequest, AlterConfigsResponse,
     alter_configs::{AlterConfigsResourceResponse, AlterableConfig},
 };
+use millrace_settings::Alterable;
 
 use crate::{
-    config::Alterable,
     kafka::{common::configs, service::Service},
     node::services::NodePlatform,
 };

@@ -15,18 +15,20 @@ use millrace_cluster::{
     controller::{access, delegation},
     metadata::{Image, MetadataRecord},
 };
-use millrace_net::kafka::{
-    errors::ResponseError,
-    messages::{
-        AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
-        alter_user_scram_credentials::AlterUserScramCredentialsResult,
+use millrace_net::{
+    kafka::{
+        errors::ResponseError,
+        messages::{
+            AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
+            alter_user_scram_credentials::AlterUserScramCredentialsResult,
+        },
     },
+    random,
 };
 
 use crate::{
     kafka::{common::revocations, errors::Failure, service::Service},
     node::{controller::propose_each, services::NodePlatform},
-    random,
 };
 
 /// A change of one user's password.

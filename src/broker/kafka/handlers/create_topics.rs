@@ -15,10 +15,10 @@ use millrace_net::kafka::{
         create_topics::{CreatableTopic, CreatableTopicConfigs, CreatableTopicResult},
     },
 };
+use millrace_settings::Alterable;
 use uuid::Uuid;
 
 use crate::{
-    config::Alterable,
     kafka::{
         common::{
             configs::{self, SETTINGS_OF_ONE},

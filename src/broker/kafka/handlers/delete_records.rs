@@ -22,11 +22,11 @@ use millrace_net::kafka::{
         },
     },
 };
+use millrace_settings::CleanupPolicy;
 use uuid::Uuid;
 
 use crate::shard::view::check_unguarded;
 use crate::{
-    config::CleanupPolicy,
     error::BrokerError,
     kafka::{
         common::{repeats, topics::find},

@@ -13,10 +13,10 @@ use millrace_net::kafka::{
         },
     },
 };
+use millrace_settings::tables::Scope;
 use uuid::Uuid;
 
 use crate::{
-    config::tables::Scope,
     kafka::{
         common::{
             configs::{

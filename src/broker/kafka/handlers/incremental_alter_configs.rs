@@ -11,9 +11,9 @@ use millrace_net::kafka::{
         incremental_alter_configs::{AlterConfigsResourceResponse, AlterableConfig},
     },
 };
+use millrace_settings::AlterableWith;
 
 use crate::{
-    config::AlterableWith,
     kafka::{common::configs, errors::Failure, service::Service},
     node::services::NodePlatform,
 };

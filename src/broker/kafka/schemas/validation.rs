@@ -7,6 +7,7 @@ use std::{
 };
 
 use millrace_cluster::metadata::TopicImage;
+use millrace_settings::BrokerSettings;
 use millrace_values::SchemaId;
 use uuid::Uuid;
 
@@ -14,7 +15,6 @@ use super::{
     batch_ids::{BatchIds, IDS_MAX, PARTS},
     mailbox::{Mailbox, MailboxError},
 };
-use crate::config::BrokerSettings;
 
 /// Ids that a shard remembers. With more it forgets all of them.
 const CONFIRMED_MAX: usize = 20_000;

@@ -19,14 +19,17 @@ use std::{
 use bytes::{Buf, BufMut, Bytes};
 use bytestring::ByteString;
 use millrace_engine::{host::Host, sync::Budget};
-use millrace_net::kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use millrace_net::{
+    kafka::messages::{ApiVersionsRequest, ApiVersionsResponse},
+    random,
+};
 use millrace_ring::greeting::{self, Proof, Ticket};
 use siphasher::sip128::SipHasher24;
 use subtle::ConstantTimeEq;
 use thiserror::Error;
 
 use super::{Peer, Service};
-use crate::{node::services::NodePlatform, random, shard::context::Context};
+use crate::{node::services::NodePlatform, shard::context::Context};
 
 /// Time in which a ticket can be used.
 const TICKET_LIFE: Duration = Duration::from_secs(10);

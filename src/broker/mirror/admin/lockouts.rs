@@ -11,9 +11,9 @@ use millrace_cluster::{
 use millrace_net::kafka::messages::{
     DescribeConfigsRequest, DescribeUserScramCredentialsRequest, describe_configs::DescribeConfigsResource,
 };
+use millrace_settings::dynamic_value;
 
 use crate::{
-    config::dynamic_value,
     mirror::{
         client::source::Source,
         metadata::{acl_plan::Site, acls::Listed, steward, topics::DEFAULT},

@@ -28,10 +28,10 @@ use millrace_records::{
     stored,
     writer::{BatchWriter, NO_PRODUCER},
 };
+use millrace_settings::Alterable;
 
 use super::steward;
 use crate::{
-    config::Alterable,
     mirror::{
         client::source::{self, Source, Wanted},
         model::{

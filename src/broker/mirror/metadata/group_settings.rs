@@ -13,9 +13,9 @@ use millrace_net::kafka::messages::{
     DescribeConfigsRequest, ListConfigResourcesRequest, describe_configs::DescribeConfigsResource,
     list_groups::ListedGroup,
 };
+use millrace_settings::{Alterable, DEAD_LETTER_TOPIC};
 
 use crate::{
-    config::{Alterable, DEAD_LETTER_TOPIC},
     mirror::{
         client::source::Source,
         model::{error::MirrorError, selection::Selection, stored::Link},

@@ -17,10 +17,10 @@ use millrace_net::kafka::messages::{
     describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult},
     metadata::MetadataResponseTopic,
 };
+use millrace_settings::{Alterable, BACKUP, check_mirrored, tables::find_topic_setting};
 use uuid::Uuid;
 
 use crate::{
-    config::{Alterable, BACKUP, check_mirrored, tables::find_topic_setting},
     mirror::{
         client::source::{self, Source},
         model::{

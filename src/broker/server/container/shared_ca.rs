@@ -13,11 +13,11 @@ use millrace_cluster::{
     metadata::{Image, NodeId, SAFE_DEFAULTS_LEVEL},
 };
 use millrace_net::{address, certificates::KeyStore};
+use millrace_settings::{BrokerSettings, container_tasks::SharedSecret};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, pem::parse_x509_pem};
 
 use crate::{
-    config::{BrokerSettings, container_tasks::SharedSecret},
     data_dir::identity::Undo,
     peers::{
         Members,

@@ -21,6 +21,7 @@ use millrace_cluster::{
     share::dead_letters::{self, ACCEPTS, Appended, DeadLetterError, Letters, Undelivered},
 };
 use millrace_engine::{LeaderEpoch, PartitionKey, sync::Budget};
+use millrace_settings::CleanupPolicy;
 
 use self::{
     draft::{Draft, Pushed},
@@ -31,7 +32,6 @@ use self::{
 pub use self::{keeping::AlreadyKept, receiver::Validator};
 use super::store::{TopicCreator, retry};
 use crate::{
-    config::CleanupPolicy,
     log_rate_limiter::LogRateLimiter,
     replication::{
         Replication,

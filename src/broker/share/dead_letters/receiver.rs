@@ -14,11 +14,11 @@ use millrace_engine::{
     PartitionKey,
     kafka_batch::{self, BatchInfo},
 };
+use millrace_settings::TopicSettings;
 
 use super::{DeadLetters, refused, unavailable};
 use crate::shard::view::check_unguarded;
 use crate::{
-    config::TopicSettings,
     error::BrokerError,
     partitions::{Append, AppendRequest, append::Origin},
     replication::services::Platform,

@@ -1,11 +1,9 @@
 //! Tells an operator which offsets a restore brings back, and how many of them retention may delete at once.
 
 use millrace_cluster::metadata::{Image, TopicImage, rows, tier::TierPart};
+use millrace_settings::{CleanupPolicy, TopicSettings};
 
-use crate::{
-    config::{CleanupPolicy, TopicSettings},
-    tiering::retention::newest_ms,
-};
+use crate::tiering::retention::newest_ms;
 
 /// Partitions whose start offset a report names.
 const STARTS_MAX: usize = 20;

@@ -19,6 +19,7 @@ use millrace_cluster::{
     },
 };
 use millrace_engine::{LeaderEpoch, PartitionKey, host::Host};
+use millrace_settings::{Alterable, units::exact_time_text};
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -27,7 +28,6 @@ use super::{
     offsets,
 };
 use crate::{
-    config::{self, Alterable, units::exact_time_text},
     node::{Node, controller, held_names, services::NodePlatform},
     shard::topics::is_internal,
     tiering::{
@@ -361,7 +361,7 @@ async fn propose<P: NodePlatform>(
         if here.feature_level >= SAFE_DEFAULTS_LEVEL {
             records.push(rows::RESTORED_MS.of(id).set(node.context.wall_ms()));
         }
-        config::check_topic(
+        millrace_settings::check_topic(
             given,
             node.context.shared.node_id,
             here,

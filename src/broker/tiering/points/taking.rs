@@ -12,13 +12,13 @@ use millrace_cluster::metadata::{
 };
 use millrace_engine::{host::Host, sync::concurrently};
 use millrace_net::backoff::Backoff;
+use millrace_settings::BACKUP_RETENTION;
 
 use super::{
     cut::{self, Cut},
     deletion, expiry, format,
 };
 use crate::{
-    config::BACKUP_RETENTION,
     node::{controller::CaughtUp, services::NodePlatform},
     shard::topics::is_internal,
     tiering::{

@@ -1,10 +1,10 @@
 //! Why a step of a restore fails. Each message names the cause and what to do.
 
 use millrace_cluster::{controller::ControllerError, metadata::NodeId};
+use millrace_settings::units::exact_time_text;
 use thiserror::Error;
 
 use crate::{
-    config::units::exact_time_text,
     error::BrokerError,
     tiering::{reads::RemoteError, store::StoreError},
 };

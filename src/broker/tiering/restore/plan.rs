@@ -23,6 +23,7 @@ use millrace_cluster::{
     planner::placement,
 };
 use millrace_engine::LeaderEpoch;
+use millrace_settings::{Alterable, StaticSettings};
 
 use super::{
     api::{self, Origin},
@@ -30,7 +31,6 @@ use super::{
     progress,
 };
 use crate::{
-    config::{Alterable, StaticSettings},
     node::controller::awaited_founders,
     shard::topics::is_internal,
     tiering::{backup::DELETION_SETTINGS, reads::names},

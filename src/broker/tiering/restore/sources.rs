@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use millrace_cluster::metadata::restore::{ChosenPoint, Extent, Origin};
 use millrace_engine::host::Host;
+use millrace_settings::units::time_text;
 
 use super::{
     api::Choice,
@@ -11,7 +12,6 @@ use super::{
     progress,
 };
 use crate::{
-    config::units::time_text,
     node::services::NodePlatform,
     tiering::{
         Tiering,

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use millrace_cluster::metadata::{Image, rows};
+use millrace_settings::units::time_text;
 
 use super::{
     api::{Origin, Waiting},
@@ -10,7 +11,6 @@ use super::{
     groups, plan, progress, sources,
 };
 use crate::{
-    config::units::time_text,
     node::{controller, services::NodePlatform},
     tiering::{
         Tiering,

@@ -12,6 +12,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_lite::{StreamExt, stream};
+use millrace_settings::object_store::{Bucket, Cloud};
 use object_store::{GetOptions, PutOptions, PutPayload, list::PaginatedListOptions, path::Path};
 use tokio::time::timeout;
 
@@ -21,7 +22,6 @@ use super::{
     failure::{self, Left, StoreFailure},
     page_after,
 };
-use crate::config::object_store::{Bucket, Cloud};
 
 /// Time for the listing with which keys are tried.
 const TRIAL_MAX: Duration = Duration::from_secs(10);

@@ -5,6 +5,10 @@
 
 use std::{env, sync::Arc, time::Duration};
 
+use millrace_settings::{
+    ConfigError,
+    object_store::{Bucket, Cloud, Credentials, KEY_FILE, URL, WORKLOAD},
+};
 use object_store::{
     ClientOptions, ObjectStore, RetryConfig,
     aws::{AmazonS3Builder, Checksum},
@@ -18,10 +22,6 @@ use super::{
     keys::{KeyError, Keys},
     responses::CheckedConnector,
     role::Role,
-};
-use crate::config::{
-    ConfigError,
-    object_store::{Bucket, Cloud, Credentials, KEY_FILE, URL, WORKLOAD},
 };
 
 const CONNECT_MAX: Duration = Duration::from_secs(3);

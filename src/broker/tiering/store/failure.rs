@@ -5,10 +5,10 @@
 
 use std::{error::Error, iter};
 
+use millrace_settings::object_store::{BULK_DELETE, Bucket, Credentials, ENDPOINT, REGION, URL};
 use object_store::client::{HttpError, HttpErrorKind};
 
 use super::StoreError;
-use crate::config::object_store::{BULK_DELETE, Bucket, Credentials, ENDPOINT, REGION, URL};
 
 /// Most characters of a text from outside in a message.
 const QUOTED_MAX: usize = 400;

@@ -6,16 +6,16 @@
 use std::{io, path::Path, sync::Arc, time::Duration};
 
 use millrace_net::text;
+use millrace_settings::{
+    ConfigError,
+    object_store::{Bucket, Credentials},
+};
 use tokio::{task::spawn_blocking, time::sleep};
 
 use super::{
     bucket::BucketStore,
     clients::{Clients, clients, unusable_keys},
     keys,
-};
-use crate::config::{
-    ConfigError,
-    object_store::{Bucket, Credentials},
 };
 
 /// Time between two reads of the file.

@@ -4,10 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use millrace_settings::object_store::{ACCOUNT, Bucket, Cloud, ENDPOINT, REGION, WORKLOAD};
 use thiserror::Error;
 
 use super::key_syntax::{self, KeyField, Section};
-use crate::config::object_store::{ACCOUNT, Bucket, Cloud, ENDPOINT, REGION, WORKLOAD};
 
 const ID: &str = "aws_access_key_id";
 const SECRET: &str = "aws_secret_access_key";
@@ -260,11 +260,12 @@ fn of_google(bucket: &Bucket, text: &str, rest: &mut Rest) -> Result<Keys, KeyEr
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::config::{
+    use millrace_settings::{
         Sources,
         object_store::{KEY_FILE, StoreLocation, URL},
     };
+
+    use super::*;
 
     const KEYS: &str = "aws_access_key_id=ID\naws_secret_access_key=s";
 

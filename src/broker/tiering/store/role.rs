@@ -2,10 +2,9 @@
 //!
 //! A role is complete or an error. With a part missing, `object_store` would use the machine's role instead.
 
+use millrace_settings::object_store::{Bucket, Cloud};
 use object_store::{aws::AmazonS3ConfigKey, azure::AzureConfigKey};
 use thiserror::Error;
-
-use crate::config::object_store::{Bucket, Cloud};
 
 const WEB_TOKEN_FILE: &str = "AWS_WEB_IDENTITY_TOKEN_FILE";
 const TASK_PATH: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
@@ -87,8 +86,9 @@ impl Role {
 
 #[cfg(test)]
 mod tests {
+    use millrace_settings::object_store::Credentials;
+
     use super::*;
-    use crate::config::object_store::Credentials;
 
     /// It builds no client, so nothing is sent.
     fn find(cloud: Cloud, region: &str, variables: &[(&str, &str)]) -> Result<Role, RoleError> {

@@ -8,13 +8,13 @@ use std::{
 };
 
 use futures_lite::future::{block_on, poll_once};
-use tempfile::TempDir;
-
-use super::*;
-use crate::config::{
+use millrace_settings::{
     ConfigError, Sources,
     object_store::{ACCOUNT, ENDPOINT, KEY_FILE, URL},
 };
+use tempfile::TempDir;
+
+use super::*;
 
 const AWS_KEYS: &str = "aws_access_key_id=ID\naws_secret_access_key=hunter2\naws_session_token=hunter2";
 const AZURE_KEY: &str = "SharedAccessSignature=sv=1&sig=hunter2";

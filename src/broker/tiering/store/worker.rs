@@ -13,6 +13,10 @@ use std::{
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
+use millrace_settings::{
+    ConfigError, StaticSettings,
+    object_store::{StoreLocation, URL},
+};
 use tokio::{
     runtime::{Builder, Handle},
     sync::{OwnedSemaphorePermit, Semaphore, oneshot},
@@ -27,13 +31,7 @@ use super::{
     folder::Folder,
     key_file,
 };
-use crate::{
-    config::{
-        ConfigError, StaticSettings,
-        object_store::{StoreLocation, URL},
-    },
-    host::priority,
-};
+use crate::host::priority;
 
 /// The thread's nice value above the shards': it gets a third of a core that a shard wants, too.
 const NICE: i32 = 3;

@@ -18,8 +18,9 @@ mod topics;
 
 use std::{env, ffi::OsString, fmt::Display, io, path::Path, process::ExitCode};
 
-use millrace_broker::{config::LogFormat, logging};
+use millrace_broker::logging;
 use millrace_client::requests::{tell, terminal};
+use millrace_settings::LogFormat;
 
 use self::tool::Tool;
 use super::failure::{tell_failure, tell_usage};

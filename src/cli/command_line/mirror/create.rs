@@ -4,15 +4,15 @@ use std::path::Path;
 
 use clap::{ArgGroup, Args};
 use millrace_broker::{
-    config::{
-        ByteSize,
-        units::{parse_duration, parse_rate},
-    },
     host::clock::now_ms,
     mirror::api::{Action, Plan, Spec},
 };
 use millrace_cli_common::requests::offsets::Place;
 use millrace_client::requests::ClientError;
+use millrace_settings::{
+    ByteSize,
+    units::{parse_duration, parse_rate},
+};
 
 use super::{Named, session::unless, text};
 use crate::{

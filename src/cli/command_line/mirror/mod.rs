@@ -10,11 +10,9 @@ mod verify;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, builder::NonEmptyStringValueParser};
-use millrace_broker::{
-    config::units::parse_duration,
-    mirror::api::{Action, Status, Switch},
-};
+use millrace_broker::mirror::api::{Action, Status, Switch};
 use millrace_client::requests::{ClientError, terminal::escaped};
+use millrace_settings::units::parse_duration;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::json;
 

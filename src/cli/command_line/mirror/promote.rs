@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use millrace_broker::{
-    config::units::parse_duration,
-    mirror::api::{Action, Bundle, Stage},
-};
+use millrace_broker::mirror::api::{Action, Bundle, Stage};
 use millrace_client::requests::{ClientError, terminal::escaped};
+use millrace_settings::units::parse_duration;
 
 use super::{Named, text};
 use crate::output::show;

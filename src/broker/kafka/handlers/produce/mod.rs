@@ -24,10 +24,10 @@ use millrace_net::kafka::{
         },
     },
 };
+use millrace_settings::{TimestampType, TopicSettings};
 
 pub(crate) use self::burst::append;
 use crate::{
-    config::{TimestampType, TopicSettings},
     error::BrokerError,
     kafka::{
         access,

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use millrace_cluster::metadata::TopicImage;
 use millrace_engine::kafka_batch::BatchInfo;
 use millrace_net::kafka::errors::ResponseError;
+use millrace_settings::TopicSettings;
 
 use crate::{
-    config::TopicSettings,
     kafka::{
         common::check::{self, Refused},
         errors::Failure,

@@ -2,12 +2,13 @@
 
 use std::io;
 
+use millrace_settings::container_tasks::Directory;
+
 use super::{
     controller,
     roster::{Roster, RosterLine, Twin},
     zookeeper::ZooKeeper,
 };
-use crate::config::container_tasks::Directory;
 
 pub(super) enum DirectoryClient {
     ZooKeeper(ZooKeeper),

@@ -11,18 +11,14 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_settings::container_tasks::{Directory, Discovery, Standing};
+
 use super::{
     connection,
     directory::{DirectoryClient, name},
     roster::{JoinState, RosterLine, Twin},
 };
-use crate::{
-    config::container_tasks::{Directory, Discovery, Standing},
-    data_dir::identity,
-    node::join::JoinError,
-    server::error::ServeError,
-    shard::context::Shared,
-};
+use crate::{data_dir::identity, node::join::JoinError, server::error::ServeError, shard::context::Shared};
 
 /// Time between two checks that the list has this broker.
 const CHECK: Duration = Duration::from_secs(1);
@@ -38,7 +34,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(in crate::server) struct Listing {
     pub(super) discovery: Discovery,
     pub(super) own: RosterLine,
-    /// The file [`DISCOVERED`](crate::config::container_tasks::DISCOVERED), while the cluster may not know this broker's
+    /// The file [`DISCOVERED`](millrace_settings::container_tasks::DISCOVERED), while the cluster may not know this broker's
     /// address.
     pub(super) outdated_mark: Option<PathBuf>,
 }

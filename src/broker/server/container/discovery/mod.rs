@@ -23,6 +23,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use millrace_settings::{
+    StaticSettings,
+    container_tasks::{DISCOVERED, Directory, Discovery, Standing},
+};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 pub(in crate::server) use self::local::claim_zookeeper;
@@ -32,10 +36,6 @@ use self::{
     roster::{JoinState, JoinStep, RosterLine, Twin},
 };
 use crate::{
-    config::{
-        StaticSettings,
-        container_tasks::{DISCOVERED, Directory, Discovery, Standing},
-    },
     data_dir::identity::{Identity, Undo},
     node::join::JoinError,
     server::error::ServeError,

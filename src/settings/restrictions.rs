@@ -58,7 +58,7 @@ const OF_BROKERS: &[Restriction] = &[
 ];
 
 /// Longest request that a broker accepts before login.
-pub(crate) const LOGIN_REQUEST_BYTES_MAX: usize = 64 << 10;
+pub const LOGIN_REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// Whether [`check_broker`] knows a name.
 pub(super) fn is_of_broker(name: &str) -> bool {

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::{Image, addresses::Listener, logins::brokers_listener, refusal, text_of, volumes::has_run_alone};
-use crate::config::{
+use crate::{
     container_tasks::{Directory, Discovery, Standing},
     errors::{ConfigError, Origin},
     kafka_names::{elements, is_loopback, names_other_nodes},

@@ -23,7 +23,7 @@
 mod alterable;
 mod choices;
 mod container;
-pub(crate) mod container_tasks;
+pub mod container_tasks;
 mod cpu_list;
 mod dynamic;
 mod entries;
@@ -37,7 +37,7 @@ mod listener_settings;
 mod listeners;
 pub mod object_store;
 mod reference;
-pub(crate) mod restrictions;
+pub mod restrictions;
 mod retired;
 mod sources;
 mod static_settings;
@@ -52,30 +52,30 @@ mod users;
 mod value;
 
 pub use alterable::Alterable;
-pub(crate) use alterable::{AlterableWith, BACKUP_RETENTION, check_defaults};
-pub(crate) use choices::HugePages;
+pub use alterable::{AlterableWith, BACKUP_RETENTION, check_defaults};
+pub use choices::HugePages;
 pub use choices::{
     AdminProtocol, AuthorizerClass, CleanupPolicy, CompressionType, Durability, GroupAssignor, GroupMigration,
     LocalSocketUsers, LogFormat, ReplicaSelector, Runtime, SaslMechanism, SecurityProtocol, ShardPlacement,
     SslClientAuth, TimestampType, TlsVersion,
 };
 pub use container::Surroundings;
-pub(crate) use cpu_list::SHARD_CPUS;
-pub(crate) use dynamic::dynamic_value;
+pub use cpu_list::SHARD_CPUS;
+pub use dynamic::dynamic_value;
 pub use entries::{BrokerSettings, MEMORY_MIN};
 pub use errors::{ConfigError, Origin};
 pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
 pub use groups::GroupSources;
-pub(crate) use kerberos::KerberosSettings;
+pub use kerberos::KerberosSettings;
 pub use millrace_net::settings::stores::StoreError;
 pub use reference::{as_json, as_toml, for_terminal};
 pub use sources::Sources;
-pub(crate) use static_settings::ImageUse;
+pub use static_settings::ImageUse;
 pub use static_settings::StaticSettings;
 pub use tiering::BACKUP;
-pub(crate) use tiering::backs_up;
-pub(crate) use tiering::{TopicTiering, is_tiered};
-pub(crate) use tiering_rules::{check_mirrored, check_topic};
+pub use tiering::backs_up;
+pub use tiering::{TopicTiering, is_tiered};
+pub use tiering_rules::{check_mirrored, check_topic};
 pub use topic_entries::TopicSettings;
-pub(crate) use users::{ListenerUsers, ScramUsers, new_credential};
+pub use users::{ListenerUsers, ScramUsers, new_credential};
 pub use value::{ByteSize, Decimal, ValueKind};

@@ -95,7 +95,7 @@ pub fn as_toml() -> String {
 /// The reference as Markdown.
 #[cfg(test)]
 fn as_markdown() -> String {
-    let mut out = "<!-- @generated from src/broker/config/entries.rs by `cargo test configuration_reference`. -->\n\n\
+    let mut out = "<!-- @generated from src/settings/entries.rs by `cargo test configuration_reference`. -->\n\n\
                    # Configuration reference\n\n"
         .to_owned();
     let introduction = "Settings have Kafka's names where Kafka has them. \

@@ -12,7 +12,7 @@ impl BrokerSettings {
     ///
     /// # Errors
     /// [`StoreError`] if the configured key or certificates cannot be loaded.
-    pub(crate) fn key_store(&self) -> Result<Option<KeyStore>, StoreError> {
+    pub fn key_store(&self) -> Result<Option<KeyStore>, StoreError> {
         let file = "ssl.keystore.location";
         let chain = (
             "ssl.keystore.certificate.chain",
@@ -30,7 +30,7 @@ impl BrokerSettings {
     ///
     /// # Errors
     /// [`StoreError`] if the configured certificates cannot be loaded.
-    pub(crate) fn trust_store(&self) -> Result<Option<TrustStore>, StoreError> {
+    pub fn trust_store(&self) -> Result<Option<TrustStore>, StoreError> {
         let source = source(
             ("ssl.truststore.location", self.ssl_truststore_location.clone()),
             ("ssl.truststore.certificates", self.ssl_truststore_certificates.clone()),
@@ -43,7 +43,7 @@ impl BrokerSettings {
 
     /// The versions of TLS and the cipher suites that clients can use.
     #[must_use]
-    pub(crate) fn tls_policy(&self) -> Policy {
+    pub fn tls_policy(&self) -> Policy {
         let versions = &self.ssl_enabled_protocols;
         Policy {
             allows_tls12: versions.contains(&TlsVersion::Tls12),

@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::value::{Unit, Value};
 
 /// The setting's name.
-pub(crate) const SHARD_CPUS: &str = "shard.cpus";
+pub const SHARD_CPUS: &str = "shard.cpus";
 
 /// Distinct CPU numbers in the order given, each below [`CpuSet::MAX_CPU`].
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,7 +9,7 @@ use millrace_net::{
 };
 
 use super::{Image, refusal, text_of, variables::JAAS_FILE};
-use crate::config::{
+use crate::{
     errors::{ConfigError, Origin},
     kafka_names::elements,
     kerberos,

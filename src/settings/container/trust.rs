@@ -5,7 +5,7 @@
 use millrace_net::text::Secret;
 
 use super::{nodes::KafkaNodes, refusal};
-use crate::config::{
+use crate::{
     choices::{AuthorizerClass, SecurityProtocol, SslClientAuth},
     container_tasks::{DISCOVERED, SharedSecret, Standing},
     entries::BrokerSettings,

@@ -34,7 +34,7 @@ pub(super) const CLUSTER_WIDE: [&str; 9] = [
     DEFAULT_BACKUP,
 ];
 
-pub(crate) const BACKUP_RETENTION: &str = "remote.storage.backup.retention.ms";
+pub const BACKUP_RETENTION: &str = "remote.storage.backup.retention.ms";
 const AUTO_REBALANCE: &str = "auto.replica.rebalance.enable";
 const REPLACEMENT_TIMEOUT: &str = "broker.replacement.timeout.ms";
 
@@ -119,9 +119,9 @@ impl Registry for Alterable {
 /// defaults. Starting from the built-in `cleanup.policy` would turn on deletion where the default
 /// is `compact`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct AlterableWith<'a> {
-    pub(crate) given: &'a StaticSettings,
-    pub(crate) image: &'a Image,
+pub struct AlterableWith<'a> {
+    pub given: &'a StaticSettings,
+    pub image: &'a Image,
 }
 
 impl Registry for AlterableWith<'_> {
@@ -158,7 +158,7 @@ impl Registry for AlterableWith<'_> {
 ///
 /// # Errors
 /// [`ControllerError::InvalidConfig`] if the defaults conflict.
-pub(crate) fn check_defaults(
+pub fn check_defaults(
     given: &StaticSettings,
     image: &Image,
     records: &[MetadataRecord],

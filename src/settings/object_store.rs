@@ -9,20 +9,20 @@ use percent_encoding::percent_decode_str;
 use super::{errors::ConfigError, static_settings::StaticSettings};
 
 pub const URL: &str = "remote.storage.url";
-pub(crate) const ENDPOINT: &str = "remote.storage.endpoint";
-pub(crate) const REGION: &str = "remote.storage.region";
-pub(crate) const ACCOUNT: &str = "remote.storage.azure.account";
-pub(crate) const KEY_FILE: &str = "remote.storage.credentials.file";
+pub const ENDPOINT: &str = "remote.storage.endpoint";
+pub const REGION: &str = "remote.storage.region";
+pub const ACCOUNT: &str = "remote.storage.azure.account";
+pub const KEY_FILE: &str = "remote.storage.credentials.file";
 pub(crate) const INSTANCE: &str = "remote.storage.credentials.instance";
-pub(crate) const WORKLOAD: &str = "remote.storage.credentials.workload";
+pub const WORKLOAD: &str = "remote.storage.credentials.workload";
 const VIRTUAL_HOSTED: &str = "remote.storage.s3.virtual.hosted";
 const ENCRYPTION: &str = "remote.storage.s3.encryption";
 const KMS_KEY: &str = "remote.storage.s3.kms.key.id";
-pub(crate) const BULK_DELETE: &str = "remote.storage.bulk.delete";
+pub const BULK_DELETE: &str = "remote.storage.bulk.delete";
 
 /// A kind of cloud storage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Cloud {
+pub enum Cloud {
     S3,
     Google,
     Azure,
@@ -30,7 +30,7 @@ pub(crate) enum Cloud {
 
 /// Where a broker's credentials come from.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Credentials {
+pub enum Credentials {
     File(PathBuf),
     /// The cloud's metadata service.
     Instance,
@@ -40,26 +40,26 @@ pub(crate) enum Credentials {
 
 /// A bucket, or a container of Azure.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Bucket {
-    pub(crate) cloud: Cloud,
-    pub(crate) name: String,
+pub struct Bucket {
+    pub cloud: Cloud,
+    pub name: String,
     /// Without `/` at either end.
-    pub(crate) prefix: String,
+    pub prefix: String,
     /// If the bucket is virtual-hosted, the host begins with its name.
-    pub(crate) endpoint: Option<String>,
-    pub(crate) region: String,
-    pub(crate) account: String,
-    pub(crate) credentials: Credentials,
-    pub(crate) is_virtual_hosted: bool,
+    pub endpoint: Option<String>,
+    pub region: String,
+    pub account: String,
+    pub credentials: Credentials,
+    pub is_virtual_hosted: bool,
     /// The value of S3's header for server-side encryption.
-    pub(crate) encryption: Option<String>,
-    pub(crate) kms_key: Option<String>,
-    pub(crate) has_bulk_delete: bool,
+    pub encryption: Option<String>,
+    pub kms_key: Option<String>,
+    pub has_bulk_delete: bool,
 }
 
 impl Bucket {
     /// The domain of AWS's servers in the bucket's region.
-    pub(crate) fn aws_domain(&self) -> &'static str {
+    pub fn aws_domain(&self) -> &'static str {
         match self.region.starts_with("cn-") {
             true => "amazonaws.com.cn",
             false => "amazonaws.com",
@@ -103,7 +103,7 @@ impl Bucket {
 
 /// Where the objects are.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum StoreLocation {
+pub enum StoreLocation {
     Folder(PathBuf),
     Bucket(Bucket),
 }
@@ -196,7 +196,7 @@ impl StaticSettings {
     ///
     /// # Errors
     /// The URL needs a setting that is missing. [`Sources::finish`](super::Sources::finish) has ruled that out.
-    pub(crate) fn store_location(&self) -> Result<Option<StoreLocation>, ConfigError> {
+    pub fn store_location(&self) -> Result<Option<StoreLocation>, ConfigError> {
         let refuse = |reason: String| Err(ConfigError::Host { setting: URL, reason });
         let given = self.broker(|_| None);
         let (cloud, name, prefix) = match given.remote_storage_url.as_deref().map(parse) {
@@ -254,7 +254,7 @@ impl StaticSettings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Sources;
+    use crate::Sources;
 
     fn location(url: &str, others: &[(&str, &str)]) -> Result<Option<StoreLocation>, ConfigError> {
         let mut sources = Sources::default();

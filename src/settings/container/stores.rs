@@ -5,7 +5,7 @@ use std::path::Path;
 use millrace_net::text;
 
 use super::{Image, refusal, variables::put};
-use crate::config::{
+use crate::{
     errors::{ConfigError, Origin},
     sources::{Given, Sources},
 };

@@ -2,7 +2,7 @@
 //! name.
 
 use super::Image;
-use crate::config::{
+use crate::{
     errors::ConfigError,
     kafka_names::elements,
     listener_settings::{ADVERTISED, LISTENERS},

@@ -73,7 +73,7 @@ impl SettingRow {
 
     /// Whether AlterConfigs can change it while the broker runs.
     #[must_use]
-    pub(crate) fn is_dynamic(&self) -> bool {
+    pub fn is_dynamic(&self) -> bool {
         self.scope != Scope::Broker { dynamic: false }
     }
 }
@@ -95,17 +95,17 @@ fn check_registry_url(urls: &str) -> Result<String, String> {
 }
 
 /// All broker settings.
-pub(crate) fn broker_settings() -> impl Iterator<Item = &'static SettingRow> {
+pub fn broker_settings() -> impl Iterator<Item = &'static SettingRow> {
     BROKER.iter().chain(TOPIC.iter().filter(|e| is_of_broker(e)))
 }
 
 /// All topic settings.
-pub(crate) fn topic_settings() -> impl Iterator<Item = &'static SettingRow> {
+pub fn topic_settings() -> impl Iterator<Item = &'static SettingRow> {
     TOPIC.iter().filter(|e| !is_of_broker(e))
 }
 
 /// All group settings.
-pub(crate) fn group_settings() -> impl Iterator<Item = &'static SettingRow> {
+pub fn group_settings() -> impl Iterator<Item = &'static SettingRow> {
     GROUP.iter()
 }
 
@@ -127,7 +127,7 @@ pub fn find_broker_setting(name: &str) -> Option<&'static SettingRow> {
 
 /// A topic setting.
 #[must_use]
-pub(crate) fn find_topic_setting(name: &str) -> Option<&'static SettingRow> {
+pub fn find_topic_setting(name: &str) -> Option<&'static SettingRow> {
     topic_settings().find(|e| e.name == name)
 }
 
@@ -164,7 +164,7 @@ macro_rules! settings_struct {
         #[derive(Clone, PartialEq, Eq, Debug)]
         pub struct $Settings {
             $($(#[doc = $doc])+ pub $field: $Type,)+
-            $(pub(crate) $derived: $Derived,)?
+            $(pub $derived: $Derived,)?
         }
 
         impl $Settings {

@@ -30,7 +30,7 @@ pub struct StaticSettings {
     invalid: Vec<String>,
     stops_cleaner: bool,
     /// Warnings about settings that do take effect.
-    pub(crate) cautions: Vec<String>,
+    pub cautions: Vec<String>,
     /// The listeners for clients by name, each with the settings in which it differs.
     listeners: Vec<(String, BTreeMap<&'static str, String>)>,
     /// By the index of a listener that offers GSSAPI.
@@ -38,15 +38,15 @@ pub struct StaticSettings {
     /// By the index of a listener that has its own users.
     users: BTreeMap<usize, Arc<ListenerUsers>>,
     /// `None` outside the container image.
-    pub(crate) image: Option<ImageUse>,
-    pub(crate) container_tasks: ContainerTasks,
+    pub image: Option<ImageUse>,
+    pub container_tasks: ContainerTasks,
     /// The value of `zookeeper.connect`, if it has only loopback addresses and `peers` is empty.
-    pub(crate) local_zookeeper: Option<String>,
+    pub local_zookeeper: Option<String>,
 }
 
 /// The product that the settings of a container are written for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ImageUse {
+pub enum ImageUse {
     Own,
     ForKafka,
 }
@@ -122,7 +122,7 @@ impl StaticSettings {
     }
 
     /// The Kerberos settings of the listener with this index, if it offers GSSAPI.
-    pub(crate) fn kerberos(&self, listener: usize) -> Option<&Arc<KerberosSettings>> {
+    pub fn kerberos(&self, listener: usize) -> Option<&Arc<KerberosSettings>> {
         self.kerberos.get(&listener)
     }
 
@@ -131,17 +131,17 @@ impl StaticSettings {
     }
 
     /// Whether the listener with this index has at least one user of its own.
-    pub(crate) fn has_users(&self, listener: usize) -> bool {
+    pub fn has_users(&self, listener: usize) -> bool {
         self.users(listener).is_some_and(|users| !users.is_empty())
     }
 
     /// The users who can log in with PLAIN at the listener with this index, if they are not the cluster's.
-    pub(crate) fn users(&self, listener: usize) -> Option<&Arc<ListenerUsers>> {
+    pub fn users(&self, listener: usize) -> Option<&Arc<ListenerUsers>> {
         self.users.get(&listener)
     }
 
     /// Whether a listener offers PLAIN without TLS because a file for Kafka names its users.
-    pub(crate) fn implies_plain_without_tls(&self, listener: usize) -> bool {
+    pub fn implies_plain_without_tls(&self, listener: usize) -> bool {
         const NAME: &str = "sasl.plain.without.tls";
         self.image == Some(ImageUse::ForKafka)
             && self.has_users(listener)
@@ -196,7 +196,7 @@ impl StaticSettings {
 
     /// Kafka's settings that were given and have no effect.
     #[must_use]
-    pub(crate) fn ignored(&self) -> &[String] {
+    pub fn ignored(&self) -> &[String] {
         &self.ignored
     }
 
@@ -209,7 +209,7 @@ impl StaticSettings {
     /// Whether a `log.cleaner.*` value is invalid. The default might remove records that were meant
     /// to stay.
     #[must_use]
-    pub(crate) fn stops_cleaner(&self) -> bool {
+    pub fn stops_cleaner(&self) -> bool {
         self.stops_cleaner
     }
 
@@ -222,7 +222,7 @@ impl StaticSettings {
     ///
     /// # Panics
     /// If there is no such broker setting, or it does not take the value.
-    pub(crate) fn set_host_default(&mut self, name: &str, value: &str) {
+    pub fn set_host_default(&mut self, name: &str, value: &str) {
         let entry = entry(name);
         let value = entry
             .check(value)
@@ -248,13 +248,13 @@ impl StaticSettings {
     /// # Panics
     /// If there is no such broker setting.
     #[must_use]
-    pub(crate) fn default_of(&self, name: &str) -> &str {
+    pub fn default_of(&self, name: &str) -> &str {
         (self.host_defaults.get(name)).map_or_else(|| entry(name).default, String::as_str)
     }
 
     /// The driver that the setting `runtime` names; `None` for `auto`.
     #[must_use]
-    pub(crate) fn io_driver(&self) -> Option<IoDriver> {
+    pub fn io_driver(&self) -> Option<IoDriver> {
         IoDriver::ALL
             .iter()
             .copied()
@@ -327,7 +327,7 @@ mod tests {
     use millrace_cluster::metadata::{Image, NodeId};
 
     use super::*;
-    use crate::config::{
+    use crate::{
         choices::{CleanupPolicy, CompressionType},
         tables::{broker_settings, topic_settings},
         value::{ByteSize, ValueKind},

@@ -20,16 +20,16 @@ const AS_LOCAL: i64 = -1;
 ///
 /// Records are uploaded once either lag is reached. At least one of the two is set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct TopicTiering {
-    pub(crate) is_copy_disabled: bool,
-    pub(crate) local_retention: Option<Duration>,
-    pub(crate) local_retention_bytes: Option<u64>,
-    pub(crate) copy_lag: Option<Duration>,
-    pub(crate) copy_lag_bytes: Option<u64>,
+pub struct TopicTiering {
+    pub is_copy_disabled: bool,
+    pub local_retention: Option<Duration>,
+    pub local_retention_bytes: Option<u64>,
+    pub copy_lag: Option<Duration>,
+    pub copy_lag_bytes: Option<u64>,
 }
 
 /// Whether a topic has `remote.storage.enable=true` in an image that need not be the shard's. It has no default.
-pub(crate) fn is_tiered(image: &Image, topic: &str) -> bool {
+pub fn is_tiered(image: &Image, topic: &str) -> bool {
     image.config(&ConfigResource::Topic(topic.into()), ENABLE) == Some("true")
 }
 
@@ -49,7 +49,7 @@ fn is_in_transit(topic: &str) -> bool {
 }
 
 /// Whether a topic that is neither tiered nor internal is backed up, in a cluster with a store.
-pub(crate) fn backs_up(image: &Image, topic: &str, is_compacted: bool) -> bool {
+pub fn backs_up(image: &Image, topic: &str, is_compacted: bool) -> bool {
     let own = image.config(&ConfigResource::Topic(topic.into()), BACKUP);
     match own.or(image.config(&ConfigResource::Broker(None), DEFAULT_BACKUP)) {
         Some("true") => true,
@@ -68,7 +68,7 @@ impl TopicSettings {
         [ms.unwrap_or(-1), bytes.unwrap_or(-1)]
     }
 
-    pub(crate) fn tiering(&self) -> TopicTiering {
+    pub fn tiering(&self) -> TopicTiering {
         let limit = |number: i64, alias: i64, meant: Option<u64>| match number == alias {
             true => meant,
             false => u64::try_from(number).ok(),
@@ -94,7 +94,7 @@ mod tests {
     use millrace_cluster::metadata::{MetadataRecord, NodeId};
 
     use super::*;
-    use crate::config::Sources;
+    use crate::Sources;
 
     fn image(level: u16, own: Option<&str>, default: Option<&str>) -> Image {
         let config = |resource, name: &str, value: Option<&str>| MetadataRecord::Config {

@@ -104,7 +104,7 @@ impl<'a> GroupSources<'a> {
         })
     }
 
-    pub(crate) fn streams(self) -> StreamsSettings {
+    pub fn streams(self) -> StreamsSettings {
         let [_, _, (session_timeout_ms, heartbeat_interval_ms)] = self.timings();
         StreamsSettings {
             session_timeout_ms,
@@ -119,7 +119,7 @@ impl<'a> GroupSources<'a> {
         }
     }
 
-    pub(crate) fn waits(self) -> Waits {
+    pub fn waits(self) -> Waits {
         Waits {
             delay_ms: self.read("share.delivery.delay.ms"),
             backoff_ms: self.read("share.retry.backoff.ms"),
@@ -130,7 +130,7 @@ impl<'a> GroupSources<'a> {
     /// The group's own value, brought within this broker's bounds. A value that this version does not
     /// know, as another version on another node may have taken it, counts as not set.
     #[must_use]
-    pub(crate) fn own_value(self, entry: &SettingRow) -> Option<String> {
+    pub fn own_value(self, entry: &SettingRow) -> Option<String> {
         let value = entry.check(self.own?.get(entry.name)?).ok()?;
         Some(match (self.bounds(entry), value.parse::<i32>()) {
             (Some(bounds), Ok(number)) => number.max(*bounds.start()).min(*bounds.end()).to_string(),
@@ -221,7 +221,7 @@ pub(super) fn invalid_defaults(given: &StaticSettings) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Sources, tables::group_settings};
+    use crate::{Sources, tables::group_settings};
 
     type Pairs<'a> = &'a [(&'a str, &'a str)];
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use millrace_net::text;
 
 use super::{Image, PROTOCOL, refusal, volumes::has_run_alone};
-use crate::config::{
+use crate::{
     errors::{ConfigError, Origin},
     kafka_names::{IGNORED, elements, is_about_security, meaning},
     listener_settings::{ADVERTISED, LISTENERS, PROTOCOLS},

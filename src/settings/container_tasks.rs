@@ -10,36 +10,36 @@ use super::users::ScramUsers;
 
 /// A file in the data folder of a broker that has found its cluster in a [`Directory`]. It has the address at which the
 /// cluster knows the broker, and is empty while that address changes.
-pub(crate) const DISCOVERED: &str = "discovered";
+pub const DISCOVERED: &str = "discovered";
 
 #[derive(Clone, Default, Debug)]
-pub(crate) struct ContainerTasks {
-    pub(crate) users: ScramUsers,
+pub struct ContainerTasks {
+    pub users: ScramUsers,
     /// Each start creates those that are missing.
-    pub(crate) topics: Vec<NewTopic>,
+    pub topics: Vec<NewTopic>,
     /// How a broker finds the others, if its settings do not name them.
-    pub(crate) discovery: Option<Discovery>,
+    pub discovery: Option<Discovery>,
     /// The nodes make their certificates from it.
-    pub(crate) shared_secret: Option<SharedSecret>,
+    pub shared_secret: Option<SharedSecret>,
     /// HOST:PORT on which a node that is only a controller introduces the brokers to each other.
-    pub(crate) controller_listen: Option<String>,
+    pub controller_listen: Option<String>,
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Discovery {
-    pub(crate) directory: Directory,
+pub struct Discovery {
+    pub directory: Directory,
     /// The value of `cluster.listen`.
-    pub(crate) listen: String,
+    pub listen: String,
     /// HOST:PORT at which other nodes reach this one.
-    pub(crate) address: String,
-    pub(crate) standing: Standing,
+    pub address: String,
+    pub standing: Standing,
     /// How long the directory may fail to answer.
-    pub(crate) patience: Duration,
+    pub patience: Duration,
 }
 
 /// The place that all brokers of a file for Kafka know.
 #[derive(Clone, Debug)]
-pub(crate) enum Directory {
+pub enum Directory {
     /// The value of `zookeeper.connect`.
     ZooKeeper(String),
     /// The value of `controller.quorum.voters`, and HOST:PORT of the voter with the lowest id. That is `None` if
@@ -49,7 +49,7 @@ pub(crate) enum Directory {
 
 /// What a broker's id and replication factors say about other brokers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Standing {
+pub enum Standing {
     /// It may be the only broker, and others cannot reach it or prove who they are. It uses the list only to find a
     /// second cluster.
     Alone,
@@ -63,7 +63,7 @@ pub(crate) enum Standing {
 
 /// What all of Kafka's brokers have, and their clients lack.
 #[derive(Clone, Debug)]
-pub(crate) enum SharedSecret {
+pub enum SharedSecret {
     /// The brokers log in to each other with it.
     Password {
         password: Secret,

@@ -6,7 +6,7 @@ use millrace_cluster::controller::topics::NewTopic;
 use millrace_net::text;
 
 use super::Image;
-use crate::config::{errors::ConfigError, sources::Sources};
+use crate::{errors::ConfigError, sources::Sources};
 
 /// Bitnami's image runs the scripts in this folder.
 const INIT_FOLDER: &str = "docker-entrypoint-initdb.d";

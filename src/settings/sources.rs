@@ -531,7 +531,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::config::{choices::SslClientAuth, tables::broker_settings};
+    use crate::{choices::SslClientAuth, tables::broker_settings};
 
     /// Settings given in a file, in the environment and on the command line.
     type Layers<'a> = [&'a [(&'a str, &'a str)]; 3];

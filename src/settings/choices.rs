@@ -101,7 +101,7 @@ words! {
 
 impl SecurityProtocol {
     /// Whether clients log in.
-    pub(crate) fn is_sasl(self) -> bool {
+    pub fn is_sasl(self) -> bool {
         matches!(self, Self::SaslPlaintext | Self::SaslSsl)
     }
 }

@@ -5,17 +5,17 @@ use std::collections::BTreeMap;
 
 use millrace_cluster::access::scram::{ITERATIONS, ScramCredential, ScramMechanism, readable};
 use millrace_net::{
+    random,
     settings::jaas::{self, LoginModule},
     text::Secret,
 };
 use subtle::ConstantTimeEq;
 
 use super::restrictions::check_modules;
-use crate::random;
 
 /// The passwords of one listener by the user's name. As in Kafka, only these users can log in there with PLAIN.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct ListenerUsers(BTreeMap<String, Secret>);
+pub struct ListenerUsers(BTreeMap<String, Secret>);
 
 impl ListenerUsers {
     /// Reads the value of `listener.name.LISTENER.plain.sasl.jaas.config`. The error is for users.
@@ -48,7 +48,7 @@ impl ListenerUsers {
         self.0.is_empty()
     }
 
-    pub(crate) fn accepts(&self, name: &str, password: &str) -> bool {
+    pub fn accepts(&self, name: &str, password: &str) -> bool {
         let known = self.0.get(name);
         known.is_some_and(|known| known.expose().as_bytes().ct_eq(password.as_bytes()).into())
     }
@@ -56,13 +56,13 @@ impl ListenerUsers {
 
 /// The users of Bitnami's variables who can log in with SCRAM, at every listener. A stored credential has precedence.
 #[derive(Clone, Default, Debug)]
-pub(crate) struct ScramUsers(Vec<ScramUser>);
+pub struct ScramUsers(Vec<ScramUser>);
 
 #[derive(Clone, Debug)]
-pub(crate) struct ScramUser {
-    pub(crate) name: String,
-    pub(crate) password: Secret,
-    pub(crate) mechanism: ScramMechanism,
+pub struct ScramUser {
+    pub name: String,
+    pub password: Secret,
+    pub mechanism: ScramMechanism,
     credential: ScramCredential,
 }
 
@@ -78,15 +78,15 @@ impl ScramUsers {
         });
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &ScramUser> {
+    pub fn iter(&self) -> impl Iterator<Item = &ScramUser> {
         self.0.iter()
     }
 
-    pub(crate) fn credential(&self, name: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {
+    pub fn credential(&self, name: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {
         let user = self
             .iter()
             .find(|user| user.name == name && user.mechanism == mechanism)?;
@@ -95,7 +95,7 @@ impl ScramUsers {
 }
 
 /// A credential with a random salt.
-pub(crate) fn new_credential(password: &str, mechanism: ScramMechanism) -> ScramCredential {
+pub fn new_credential(password: &str, mechanism: ScramMechanism) -> ScramCredential {
     let iterations = *ITERATIONS.start();
     let salt = readable(&random::bytes());
     let salted = mechanism.salted_password(password, &salt, iterations);

@@ -255,7 +255,7 @@ pub struct ByteSize(pub u64);
 impl ByteSize {
     /// The size as a length of something in memory.
     #[must_use]
-    pub(crate) fn as_usize(self) -> usize {
+    pub fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 }
@@ -393,8 +393,8 @@ macro_rules! words {
             }
         }
 
-        impl $crate::config::value::Value for $Words {
-            fn read(text: &str, _: Option<$crate::config::value::Unit>) -> Option<Self> {
+        impl $crate::value::Value for $Words {
+            fn read(text: &str, _: Option<$crate::value::Unit>) -> Option<Self> {
                 match text {
                     $($text $(| $later)* => Some(Self::$Word),)+
                     _ => None,

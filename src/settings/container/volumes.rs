@@ -6,7 +6,7 @@ use millrace_engine::format::layout;
 use rustix::fs::Access;
 
 use super::{DEFAULTS, Image, refusal};
-use crate::config::{
+use crate::{
     container_tasks::DISCOVERED,
     errors::{ConfigError, Origin},
     sources::Sources,

@@ -59,7 +59,7 @@ fn refuse_compaction(topic: &str) -> Result<(), ControllerError> {
 ///
 /// # Errors
 /// [`ControllerError::InvalidConfig`], or that of [`size::check_room_for_rows`].
-pub(crate) fn check_topic(
+pub fn check_topic(
     given: &StaticSettings,
     node: NodeId,
     image: &Image,
@@ -169,7 +169,7 @@ fn check_limits(names: [&str; 3], values: [i64; 3], is_copy_disabled: bool) -> R
 ///
 /// # Errors
 /// [`ControllerError::InvalidConfig`].
-pub(crate) fn check_mirrored(image: &Image, topic: &str, records: &[MetadataRecord]) -> Result<(), ControllerError> {
+pub fn check_mirrored(image: &Image, topic: &str, records: &[MetadataRecord]) -> Result<(), ControllerError> {
     let is_compacted = changes(records).any(|(name, value)| name == POLICY && value.is_some_and(compacts));
     match is_compacted && is_tiered(image, topic) {
         true => refuse_compaction(topic),
@@ -236,7 +236,7 @@ mod tests {
     use millrace_cluster::metadata::rows;
 
     use super::*;
-    use crate::config::Sources;
+    use crate::Sources;
 
     const TIERED: &str = "remote.storage.enable=true";
 

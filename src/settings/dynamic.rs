@@ -17,24 +17,24 @@ use super::{
 
 /// The value of a broker setting in the metadata: that of `node`, or else that of all brokers.
 #[must_use]
-pub(crate) fn dynamic_value<'a>(image: &'a Image, node: NodeId, name: &str) -> Option<&'a str> {
+pub fn dynamic_value<'a>(image: &'a Image, node: NodeId, name: &str) -> Option<&'a str> {
     let of = |broker| image.config(&ConfigResource::Broker(broker), name);
     of(Some(node)).or_else(|| of(None))
 }
 
 impl StaticSettings {
     /// The value that the metadata gives a broker setting on `node`.
-    pub(crate) fn in_cluster<'a>(&self, image: &'a Image, node: NodeId, name: &str) -> Option<&'a str> {
+    pub fn in_cluster<'a>(&self, image: &'a Image, node: NodeId, name: &str) -> Option<&'a str> {
         dynamic_value(image, node, name).or_else(|| self.safe_default(image, name))
     }
 
-    pub(crate) fn safe_default(&self, image: &Image, name: &str) -> Option<&'static str> {
+    pub fn safe_default(&self, image: &Image, name: &str) -> Option<&'static str> {
         safe_defaults::value(image, name).filter(|_| !self.is_set(name))
     }
 
     /// The settings that a topic without any of its own has on `node`.
     #[must_use]
-    pub(crate) fn topic_defaults(&self, image: &Image, node: NodeId) -> Rc<TopicSettings> {
+    pub fn topic_defaults(&self, image: &Image, node: NodeId) -> Rc<TopicSettings> {
         let is_set = |name| self.is_set(name) || dynamic_value(image, node, name).is_some();
         let mut defaults = self.topic_with_defaults(|_| None, |name| self.in_cluster(image, node, name));
         defaults.chosen = ChosenRetentions {
@@ -45,7 +45,7 @@ impl StaticSettings {
     }
 
     /// The text of one of those; `None` if topics have no such setting.
-    pub(crate) fn topic_default_on<'a>(&'a self, image: &'a Image, node: NodeId, name: &str) -> Option<&'a str> {
+    pub fn topic_default_on<'a>(&'a self, image: &'a Image, node: NodeId, name: &str) -> Option<&'a str> {
         let entry = super::tables::topic_settings().find(|entry| entry.name == name)?;
         Some(self.topic_default(entry.name, |name| self.in_cluster(image, node, name)))
     }
@@ -53,9 +53,9 @@ impl StaticSettings {
 
 /// The retention times that someone has set, for the topic or as a default. Those wait for no group.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub(crate) struct ChosenRetentions {
-    pub(crate) retention: bool,
-    pub(crate) delete_retention: bool,
+pub struct ChosenRetentions {
+    pub retention: bool,
+    pub delete_retention: bool,
 }
 
 impl TopicSettings {
@@ -63,7 +63,7 @@ impl TopicSettings {
     /// because a change of a default repeats this for every topic.
     ///
     /// A name or value that this version does not know counts as not set.
-    pub(crate) fn with_own<'a>(self: &Rc<Self>, own: impl Iterator<Item = (&'a str, &'a str)>) -> Rc<Self> {
+    pub fn with_own<'a>(self: &Rc<Self>, own: impl Iterator<Item = (&'a str, &'a str)>) -> Rc<Self> {
         let mut shared = Rc::clone(self);
         for (name, value) in own.filter_map(checked) {
             let settings = Rc::make_mut(&mut shared);
@@ -79,7 +79,7 @@ impl TopicSettings {
     }
 
     /// Whether the topic commits at a majority.
-    pub(crate) fn commits_at_majority(&self) -> bool {
+    pub fn commits_at_majority(&self) -> bool {
         self.commit_quorum == CommitQuorum::Majority
     }
 }
@@ -95,7 +95,7 @@ mod tests {
     use millrace_cluster::metadata::MetadataRecord;
 
     use super::*;
-    use crate::config::Sources;
+    use crate::Sources;
 
     #[test]
     fn the_value_set_closest_to_the_topic_counts() {

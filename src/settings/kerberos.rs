@@ -18,10 +18,10 @@ pub(super) fn is_setting(name: &str) -> bool {
 
 /// What a listener with GSSAPI needs.
 #[derive(Debug)]
-pub(crate) struct KerberosSettings {
-    pub(crate) keytab: PathBuf,
-    pub(crate) principal: String,
-    pub(crate) rules: KerberosRules,
+pub struct KerberosSettings {
+    pub keytab: PathBuf,
+    pub principal: String,
+    pub rules: KerberosRules,
 }
 
 impl KerberosSettings {
