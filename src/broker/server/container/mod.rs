@@ -1,4 +1,4 @@
-//! What a start in the container image does for the variables of Kafka's images. `config/container/` reads them.
+//! What a start in the container image does for the variables of Kafka's images. `src/settings/container/` reads them.
 
 pub(super) mod discovery;
 pub(super) mod first_topics;
