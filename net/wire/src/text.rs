@@ -27,9 +27,14 @@ pub fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 /// Reads a file and [`decode`]s it. The caller's message names the file.
 ///
 /// # Errors
-/// Those of [`read_file`] and [`decode`].
+/// Those of [`read_file`] and [`decode`]; [`io::ErrorKind::InvalidData`] for a NUL, which no text has.
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(&read_file(path)?)
+    let text = decode(&read_file(path)?)?;
+    if let Some(index) = text.lines().position(|line| line.contains('\0')) {
+        let reason = format!("line {} has a NUL byte: save it as UTF-8", index + 1);
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+    }
+    Ok(text)
 }
 
 /// Decodes UTF-8, or UTF-16 that begins with a byte order mark. The mark is dropped, and every line
@@ -109,6 +114,18 @@ mod tests {
         ] {
             assert_eq!(decode(bytes).expect_err("no text").to_string(), expected);
         }
+    }
+
+    #[test]
+    fn utf_16_without_a_mark_is_refused() {
+        let path = std::env::temp_dir().join(format!("millrace-text-{}", std::process::id()));
+        std::fs::write(&path, b"a\0=\0b\0\n\0").expect("written");
+        let result = read(&path);
+        std::fs::remove_file(&path).expect("removed");
+        assert_eq!(
+            result.expect_err("no text").to_string(),
+            "line 1 has a NUL byte: save it as UTF-8"
+        );
     }
 
     #[test]
