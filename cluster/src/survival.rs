@@ -84,6 +84,12 @@ impl Survival {
         }
     }
 
+    /// Whether the node that was asked has failed to reach a leader of the quorum.
+    #[must_use]
+    pub fn lacks_quorum(&self) -> bool {
+        self.obstacles.contains(&Cause::NoQuorum.describe())
+    }
+
     #[must_use]
     pub fn is_safe(&self) -> bool {
         self.any_node && self.any_rack != Some(false)

@@ -202,7 +202,9 @@ impl Status {
             let limits = limits.join().expect("asking does not panic");
             (damage, limits, survives.join().expect("asking does not panic"))
         });
-        let survives = survives?.ok();
+        let survives: Option<Survival> = survives?.ok();
+        // A node names a leader that has just died, until it needs a response from it.
+        let has_quorum = has_quorum && !survives.as_ref().is_some_and(Survival::lacks_quorum);
         let mut nodes: Vec<i32> = quorum.voters.iter().chain(&quorum.learners).copied().collect();
         nodes.sort_unstable();
         let status_of = |node: i32| {
@@ -212,7 +214,7 @@ impl Status {
                 node,
                 address: broker.map(|b| format!("{}:{}", b.host, b.port)),
                 quorum: match node {
-                    n if n == quorum.leader => "leader",
+                    n if n == quorum.leader && has_quorum => "leader",
                     n if quorum.voters.contains(&n) => "voter",
                     _ => "learner",
                 },
@@ -226,7 +228,7 @@ impl Status {
             }
         };
         Ok(Self {
-            has_quorum: quorum.leader >= 0,
+            has_quorum,
             cluster_id: metadata.cluster_id.as_ref().map(ToString::to_string),
             nodes: nodes.into_iter().map(status_of).collect(),
             partitions,

@@ -1,6 +1,7 @@
 """`millrace cluster rebalance` and `reassign`: replicas move to other nodes while they serve."""
 
 import json
+import signal
 import subprocess
 
 from cluster import Load
@@ -95,6 +96,20 @@ def test_a_cluster_without_a_quorum_says_so(make_cluster):
     cluster.wait("it is told", lambda: "the metadata quorum has no leader" in told())
     status = json.loads(cluster.command("status", "--output", "json"))
     assert not status["has_quorum"] and len(status["degraded"]) == 6, status
+
+
+def test_a_quorum_that_has_just_stopped_responding_is_not_reported_as_sound(make_cluster):
+    cluster = make_cluster()
+    nodes = json.loads(cluster.command("status", "--output", "json"))["nodes"]
+    asked = cluster.node(next(node["node"] for node in nodes if node["quorum"] == "voter"))
+    for node in cluster.nodes:
+        if node is not asked:
+            node.signal(signal.SIGSTOP)
+    command = [BINARY, "cluster", "status", "--output", "json", "--bootstrap", f"127.0.0.1:{asked.port}"]
+    done = subprocess.run(command, check=False, capture_output=True, timeout=60)
+    status = json.loads(done.stdout)
+    assert (done.returncode, status["has_quorum"]) == (3, False), status
+    assert "leader" not in [node["quorum"] for node in status["nodes"]]
 
 
 def test_one_partition_is_moved(make_cluster):
