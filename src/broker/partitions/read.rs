@@ -176,8 +176,8 @@ pub(crate) async fn read<P: Platform>(
     mut at_least_one: bool,
 ) -> Vec<Result<Given<Served>, BrokerError>> {
     let (mut given, mut pass) = (Vec::with_capacity(reads.len()), Pass::new(reader, room));
-    let readable = |read: &Read, enough: usize| {
-        let behind = (replication.slot(&read.key)).map(|slot| slot.partition.bytes_behind(read.offset, enough as u64));
+    let readable = |read: &Read| {
+        let behind = (replication.slot(&read.key)).map(|slot| slot.partition.bytes_behind(read.offset));
         read.max_bytes.min(behind.unwrap_or_default().readable as usize)
     };
     let mut shares = match sharing {

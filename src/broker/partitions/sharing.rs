@@ -20,8 +20,8 @@ pub(super) struct Shares {
 }
 
 impl Shares {
-    /// `readable` counts the bytes that a partition has for the reader, and may stop at its second argument.
-    pub(super) fn even<T>(room: usize, partitions: &[T], readable: impl Fn(&T, usize) -> usize) -> Self {
+    /// `readable` counts the bytes that a partition has for the reader.
+    pub(super) fn even<T>(room: usize, partitions: &[T], readable: impl Fn(&T) -> usize) -> Self {
         let share = SHARE_MIN.max(room / partitions.len().max(1));
         let mut claims = Vec::new();
         let mut claimed = 0;
@@ -29,7 +29,7 @@ impl Shares {
             if claimed >= room {
                 break;
             }
-            let claim = readable(partition, share).min(share);
+            let claim = readable(partition).min(share);
             claims.push(claim);
             claimed += claim;
         }
@@ -52,7 +52,7 @@ mod tests {
     fn partitions_with_a_backlog_share_the_room_and_leave_none_unused() {
         let taken_kib = |room_kib: usize, readable_kib: [usize; 4]| {
             let mut room = room_kib << 10;
-            let mut shares = Shares::even(room, &readable_kib, |kib, _| kib << 10);
+            let mut shares = Shares::even(room, &readable_kib, |kib| kib << 10);
             readable_kib.map(|kib| {
                 let taken = shares.next(room).min(kib << 10);
                 room -= taken;

@@ -134,7 +134,7 @@ pub async fn wait_for_bytes<P: Platform>(
                 continue;
             }
             let limit = partition.with_state(|log| waiting.together.isolation.limit(log));
-            let behind = partition.bytes_behind_below(read.offset, limit, min_bytes.saturating_sub(bytes));
+            let behind = partition.bytes_behind_below(read.offset, limit);
             bytes += behind.readable;
             appended += behind.appended;
             if bytes >= min_bytes

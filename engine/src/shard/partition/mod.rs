@@ -483,33 +483,29 @@ impl Partition {
 
 /// Reading.
 impl Partition {
-    /// Bytes of batches after `offset`, counted until they are `enough`.
+    /// Bytes of batches after `offset`.
     #[must_use]
-    pub fn bytes_behind(&self, offset: Offset, enough: u64) -> BytesBehind {
+    pub fn bytes_behind(&self, offset: Offset) -> BytesBehind {
         let high_watermark = self.state.borrow().high_watermark();
-        self.bytes_behind_below(offset, high_watermark, enough)
+        self.bytes_behind_below(offset, high_watermark)
     }
 
     /// As [`bytes_behind`](Self::bytes_behind), for a reader that may read only below `limit`.
     #[must_use]
-    pub fn bytes_behind_below(&self, offset: Offset, limit: Offset, enough: u64) -> BytesBehind {
+    pub fn bytes_behind_below(&self, offset: Offset, limit: Offset) -> BytesBehind {
         if offset >= self.state.borrow().log_end() {
             return BytesBehind::default();
         }
         let recent = self.recent.borrow();
         // What lies in segments is not counted batch by batch; it is there, and that is enough to
         // respond.
-        let mut appended = if self.is_in_memory(offset) { 0 } else { 1 << 20 };
-        let mut readable = if offset < limit { appended } else { 0 };
-        for batch in recent.batches_from(offset) {
-            appended += u64::from(batch.header.payload_len);
-            if batch.header.last_offset < limit {
-                readable = appended;
-            }
-            if appended >= enough {
-                break;
-            }
-        }
+        let stored = if self.is_in_memory(offset) { 0 } else { 1 << 20 };
+        let appended = stored + recent.bytes_from(offset);
+        let readable = if offset < limit {
+            appended - recent.bytes_from(limit)
+        } else {
+            0
+        };
         BytesBehind { readable, appended }
     }
 

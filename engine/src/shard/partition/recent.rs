@@ -21,11 +21,17 @@ struct RecentBatch {
     batch: Batch,
     /// In its segment, durably, or not needed there any more.
     is_written: bool,
+    /// A running count of the payloads' bytes, without this one. Only differences mean something.
+    bytes_before: u64,
 }
 
 impl RecentBatch {
     fn header(&self) -> &BatchHeader {
         &self.batch.header
+    }
+
+    fn bytes_after(&self) -> u64 {
+        self.bytes_before + u64::from(self.header().payload_len)
     }
 }
 
@@ -70,6 +76,7 @@ impl RecentBatches {
         self.0.push_back(RecentBatch {
             batch,
             is_written: false,
+            bytes_before: self.0.back().map_or(0, RecentBatch::bytes_after),
         });
     }
 
@@ -82,6 +89,15 @@ impl RecentBatches {
     pub(crate) fn batches_from(&self, offset: Offset) -> impl Iterator<Item = &Batch> {
         let first = self.0.partition_point(|e| e.header().last_offset < offset);
         self.0.iter_from(first).map(|e| &e.batch)
+    }
+
+    /// Bytes of the payloads of [`batches_from`](Self::batches_from).
+    pub(crate) fn bytes_from(&self, offset: Offset) -> u64 {
+        let Some(last) = self.0.back().filter(|last| last.header().last_offset >= offset) else {
+            return 0;
+        };
+        let first = self.0.partition_point(|e| e.header().last_offset < offset);
+        last.bytes_after() - self.0.iter_from(first).next().unwrap_or(last).bytes_before
     }
 
     /// Batches from the one that begins at `offset` or behind it on which are not in their segment

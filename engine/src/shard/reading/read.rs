@@ -114,7 +114,7 @@ impl<H: Host> Shard<H> {
     ) -> Result<Records, ReadError> {
         let (key, limit) = (partition.key, partition.with_state(limit));
         let mut out = Records::default();
-        let expected = partition.bytes_behind_below(offset, limit, max_bytes as u64).readable as usize;
+        let expected = partition.bytes_behind_below(offset, limit).readable as usize;
         let mut next = offset;
         let nothing_fits = max_bytes == 0 && !at_least_one;
         let limit = |_: &LogState| if nothing_fits { offset } else { limit };

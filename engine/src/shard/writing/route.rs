@@ -73,7 +73,7 @@ impl<H: Host> Shard<H> {
         let may_begin = header.stored_len() >= FIRST_BYTES_MIN;
         if may_begin && now + RUNS_TIME / 2 >= run.likely_until.get() {
             let enough = self.0.config.direct_bytes_min as u64 / 4 * 3;
-            let in_flight = partition.bytes_behind(partition.status().durable_end, enough).appended;
+            let in_flight = partition.bytes_behind(partition.status().durable_end).appended;
             if in_flight + header.stored_len() >= enough {
                 run.likely_until.set(now + RUNS_TIME);
             }
