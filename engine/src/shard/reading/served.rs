@@ -49,7 +49,11 @@ impl Uncopied {
     pub(super) fn with_copied(self, copied: Vec<u8>, next_offset: Offset) -> Served {
         let mut copied = Bytes::from(copied);
         let Some(&(mut at, _)) = self.parts.first() else {
-            return copied.into();
+            let next_offset = (!copied.is_empty()).then_some(next_offset);
+            return Served {
+                next_offset,
+                ..copied.into()
+            };
         };
         let (len, first) = (copied.len() + self.bytes, copied.split_to(at));
         let mut rest = Vec::with_capacity(2 * self.parts.len());
@@ -67,7 +71,10 @@ impl Uncopied {
             next_offset,
         };
         if self.has_stored && len < STORED_SHARED_MIN {
-            return Bytes::from(served).into();
+            return Served {
+                next_offset,
+                ..Bytes::from(served).into()
+            };
         }
         served
     }
@@ -80,7 +87,7 @@ pub struct Served {
     first: Bytes,
     rest: Vec<Bytes>,
     len: usize,
-    /// `None` if `first` has all batches.
+    /// `None` if only the batches tell. They are all in `first` then.
     next_offset: Option<Offset>,
 }
 
