@@ -223,6 +223,34 @@ impl SegmentCursor {
         Err(Fault { position, kind })
     }
 
+    /// Moves past the next batch if it is wanted, lies whole in `bytes` and is sound. Returns its header, and where its
+    /// payload is in them. `bytes` begin at byte `start` of the file. Without such a batch the cursor stays, and
+    /// [`parse`](Self::parse) will tell what is there.
+    pub(crate) fn take_whole(
+        &mut self,
+        bytes: &[u8],
+        start: u64,
+        is_wanted: impl Fn(&BatchHeader) -> bool,
+    ) -> Option<(BatchHeader, Range<usize>)> {
+        let mut ahead = *self;
+        loop {
+            let read = ahead.next_read().ok()??;
+            let at = usize::try_from(read.start.checked_sub(start)?).ok()?;
+            let Some(header) = ahead
+                .parse(bytes.get(at..at + (read.end - read.start) as usize)?)
+                .ok()?
+            else {
+                continue;
+            };
+            let payload_at = usize::try_from(header.segment_position - start).ok()? + HEADER_LEN;
+            let payload = payload_at..payload_at + header.payload_len as usize;
+            let found = bytes.get(payload.clone()).filter(|_| is_wanted(&header))?;
+            ahead.check_payload(&header, found).ok()?;
+            *self = ahead;
+            return Some((header, payload));
+        }
+    }
+
     fn block_end(&self) -> u64 {
         align_up(self.position + 1, BLOCK)
     }

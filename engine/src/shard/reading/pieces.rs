@@ -13,6 +13,15 @@ pub(super) struct Pieces {
     rest: Vec<Bytes>,
 }
 
+impl From<Bytes> for Pieces {
+    fn from(first: Bytes) -> Self {
+        Self {
+            first,
+            rest: Vec::new(),
+        }
+    }
+}
+
 impl Pieces {
     pub(super) fn push(&mut self, piece: Bytes) {
         if self.first.is_empty() {

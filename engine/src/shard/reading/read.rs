@@ -354,6 +354,22 @@ impl<H: Host> Shard<H> {
                 header: &header,
                 payload,
             });
+            // The batches that came with this one need no lookup and no wait. Whatever is unusual is left to the
+            // next round: damage, the end of the bytes, a batch that does not fit.
+            let Some((bytes, start)) = self.bytes_at_hand(&window, partition.key, meta.base, reached.position) else {
+                continue;
+            };
+            while next < until && wants_more {
+                let whole = in_segment.take_whole(&bytes, start, |header| room.fits(header.payload_len));
+                let Some((header, payload)) = whole else { break };
+                next = header.last_offset + 1;
+                (reached.offset, reached.position) = (next, header.segment_end());
+                window.expect_batches(header.segment_position, header.payload_len, room.left());
+                wants_more = visit(FoundBatch::Stored {
+                    header: &header,
+                    payload: bytes.slice(payload).into(),
+                });
+            }
         }
         let is_kept = partition.keep_read_position(reached, truncations);
         if next >= until {

@@ -16,7 +16,7 @@ use crate::{
     host::Host,
     segment::cache::{CHUNK, ChunkKey},
     shard::{Shard, partition::SegmentSnapshot},
-    types::align_up,
+    types::{Offset, PartitionKey, align_up},
 };
 
 /// The blocks that a reader of one segment has read last.
@@ -52,6 +52,22 @@ impl Window {
 }
 
 impl<H: Host> Shard<H> {
+    /// Bytes of a segment around `position` that are in memory already, and the position at which they begin.
+    pub(super) fn bytes_at_hand(
+        &self,
+        window: &Window,
+        key: PartitionKey,
+        base: Offset,
+        position: u64,
+    ) -> Option<(Bytes, u64)> {
+        if (window.start..window.start + window.bytes.len() as u64).contains(&position) {
+            return Some((window.bytes.clone(), window.start));
+        }
+        let index = position / CHUNK;
+        let chunk = self.0.read_cache.get(ChunkKey { key, base, index }, 0)?;
+        Some((chunk, index * CHUNK))
+    }
+
     /// The first bytes of `wanted`, which are positions within `chunk`. `None` if the chunk is to be taken from
     /// the cache, and after any failure: the read of the whole chunk then finds out what is damaged.
     pub(super) async fn read_window(
