@@ -10,7 +10,7 @@ use std::{
     collections::VecDeque,
     future::poll_fn,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
-    task::{Poll, Waker},
+    task::{Context, Poll, Waker},
 };
 
 #[derive(Default)]
@@ -71,16 +71,19 @@ impl MarkReceiver {
 
     /// Waits until [`take_changed`](Self::take_changed) would return a place.
     pub async fn wait(&self) {
-        let waiting = WakerGuard(&self.inbox);
-        poll_fn(|cx| {
-            let mut inbox = lock(waiting.0);
-            if !inbox.changed.is_empty() {
-                return Poll::Ready(());
-            }
-            inbox.waker = Some(cx.waker().clone());
-            Poll::Pending
-        })
-        .await;
+        let _waiting = WakerGuard(&self.inbox);
+        poll_fn(|cx| self.poll_changed(cx)).await;
+    }
+
+    /// Ready if [`take_changed`](Self::take_changed) would return a place. The next trigger wakes only the task that
+    /// has polled last.
+    pub fn poll_changed(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut inbox = lock(&self.inbox);
+        if !inbox.changed.is_empty() {
+            return Poll::Ready(());
+        }
+        inbox.waker = Some(cx.waker().clone());
+        Poll::Pending
     }
 }
 

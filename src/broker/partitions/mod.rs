@@ -17,5 +17,5 @@ pub(crate) use self::{
     lookup::{Tier, lookup_tier},
     read::{is_missing, read, read_waiting},
     sharing::{SHARE_MIN, Sharing},
-    wait::{leave_mark, wait_for_news},
+    wait::{NewsMarks, leave_mark, wait_for_news},
 };

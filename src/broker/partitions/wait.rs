@@ -4,7 +4,7 @@ use std::{
     future::poll_fn,
     rc::Rc,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::Poll,
@@ -12,7 +12,11 @@ use std::{
 };
 
 use atomic_waker::AtomicWaker;
-use millrace_engine::{PartitionKey, host::Host, watch::Mark};
+use millrace_engine::{
+    PartitionKey,
+    host::Host,
+    watch::{Mark, MarkReceiver},
+};
 
 use super::read::{Isolation, Read, is_missing};
 use crate::{
@@ -97,8 +101,8 @@ impl FetchWait {
 
 /// Whether one of these reads waits for a download. A read starts only some downloads, and the partitions that
 /// have none yet wait with those.
-fn has_download<P: Platform>(replication: &Replication<P>, reads: &[Read]) -> bool {
-    (reads.iter()).any(|read| replication.remote.is_downloading(read.key, read.offset))
+fn has_download<'a, P: Platform>(replication: &Replication<P>, reads: impl IntoIterator<Item = &'a Read>) -> bool {
+    (reads.into_iter()).any(|read| replication.remote.is_downloading(read.key, read.offset))
 }
 
 /// Waits until all shards together have the wanted bytes after the given offsets, for at most
@@ -178,19 +182,34 @@ pub(crate) fn leave_mark<P: Platform>(replication: &Replication<P>, key: &Partit
     }
 }
 
+/// Which partitions of a subscription may have news. Each of the others has a mark, so a wait need not visit it.
+pub(crate) struct NewsMarks {
+    receiver: MarkReceiver,
+    /// Positions among the subscription's reads.
+    unmarked: Vec<usize>,
+}
+
+impl NewsMarks {
+    pub(crate) fn new(partitions: usize) -> Self {
+        Self {
+            receiver: MarkReceiver::default(),
+            unmarked: (0..partitions).collect(),
+        }
+    }
+}
+
 /// Waits until some partitions have records at or after the given offsets, or can no longer be read
 /// there. Returns their positions in `reads`, ascending. Downloads count against the share of the
 /// object store that `reader` has.
+///
+/// The offsets must only grow between waits with the same `marks`, and only the latest of those waits may be polled.
 pub(crate) async fn wait_for_news<P: Platform>(
     replication: &Replication<P>,
     reader: &StoreReader,
     reads: &[Read],
     isolation: Isolation,
+    marks: &Mutex<NewsMarks>,
 ) -> Vec<usize> {
-    let slots: Vec<_> = reads.iter().map(|read| replication.slot(&read.key)).collect();
-    let registrations: Vec<_> = (slots.iter().flatten())
-        .map(|slot| slot.partition.waits.readable_bytes.registration())
-        .collect();
     let has_ended = |slot: &Slot, read: &Read| {
         slot.partition.is_removed() || slot.check_readable(read.epoch, read.followers).is_err()
     };
@@ -198,30 +217,49 @@ pub(crate) async fn wait_for_news<P: Platform>(
         (slot.partition).with_state(|log| read.offset < isolation.limit(log) || read.offset < log.log_start())
             || has_ended(slot, read)
     };
-    poll_fn(|cx| {
-        let news: Vec<usize> = (0..reads.len())
-            .filter(|place| slots[*place].as_ref().is_none_or(|slot| has_news(slot, &reads[*place])))
-            .collect();
+    // Only the partitions' shard takes it, so nobody ever waits for it.
+    let lock = || marks.lock().unwrap_or_else(PoisonError::into_inner);
+    let find_news = |NewsMarks { receiver, unmarked }: &mut NewsMarks| {
+        unmarked.append(&mut receiver.take_changed());
+        unmarked.sort_unstable();
+        unmarked.dedup();
+        unmarked.retain(|place| match replication.slot(&reads[*place].key) {
+            Some(slot) if !has_news(&slot, &reads[*place]) => {
+                slot.partition.waits.add_mark(receiver.arm(*place));
+                false
+            }
+            _ => true,
+        });
+        unmarked.clone()
+    };
+    loop {
+        let news = find_news(&mut lock());
         // Partitions that wait for the store end no wait. They are read with any others, to get their turn.
-        let has_download = has_download(replication, reads);
-        let is_waiting = |place: &usize| {
-            let is_missing = |slot: &Rc<Slot>| is_missing(replication, slot, reads[*place].offset);
-            has_download
-                && slots[*place]
-                    .as_ref()
-                    .is_some_and(|slot| is_missing(slot) && !has_ended(slot, &reads[*place]))
+        let has_download = has_download(replication, news.iter().map(|place| &reads[*place]));
+        let waiting_slot = |place: &usize| {
+            let read = &reads[*place];
+            let slot = replication.slot(&read.key).filter(|_| has_download)?;
+            (is_missing(replication, &slot, read.offset) && !has_ended(&slot, read)).then_some(slot)
         };
-        if !news.iter().all(is_waiting) {
-            return Poll::Ready(news);
-        }
+        let Some(waiting) = news.iter().map(waiting_slot).collect::<Option<Vec<Rc<Slot>>>>() else {
+            return news;
+        };
         if has_download {
             replication.remote.note_waiting(reader);
         }
-        for registration in &registrations {
-            // Every move of the high watermark reaches this threshold.
-            registration.register(0, cx);
-        }
-        Poll::Pending
-    })
-    .await
+        let registrations =
+            Vec::from_iter((waiting.iter()).map(|slot| slot.partition.waits.readable_bytes.registration()));
+        let mut has_waited = false;
+        poll_fn(|cx| {
+            if std::mem::replace(&mut has_waited, true) || lock().receiver.poll_changed(cx).is_ready() {
+                return Poll::Ready(());
+            }
+            for registration in &registrations {
+                // The end of a download wakes all of them.
+                registration.register(0, cx);
+            }
+            Poll::Pending
+        })
+        .await;
+    }
 }

@@ -8,7 +8,7 @@
 
 use std::{
     rc::Rc,
-    sync::{Arc, Weak},
+    sync::{Arc, Mutex, Weak},
 };
 
 use futures_lite::future;
@@ -25,7 +25,7 @@ use crate::{
     error::BrokerError,
     kafka::{errors::Failure, service::Service},
     node::services::NodePlatform,
-    partitions::{self, Given, Isolation, More, Read, Sharing},
+    partitions::{self, Given, Isolation, More, NewsMarks, Read, Sharing},
     router::Stopping,
     shard::view::{View, check_epoch},
     tiering::reads::reader::Presence,
@@ -81,6 +81,7 @@ pub(crate) struct Feed {
     presence: Rc<Presence>,
     /// Shared with a wait on another shard.
     reads: Arc<Vec<Read>>,
+    marks: Arc<Mutex<NewsMarks>>,
     /// One for each of `reads`.
     progress: Vec<PartitionProgress>,
     order: ReadOrder,
@@ -88,6 +89,8 @@ pub(crate) struct Feed {
     checked: Weak<View>,
     /// Reads in a row in which the shard lacked a partition that the metadata assigns to it.
     misses: usize,
+    /// Some partition has had its last push, and is still in `reads`.
+    has_ended: bool,
     /// The last read should have returned more, and is repeated after a pause.
     is_stalled: bool,
 }
@@ -99,10 +102,12 @@ impl Feed {
             isolation,
             presence,
             progress: vec![PartitionProgress::default(); reads.len()],
+            marks: Arc::new(Mutex::new(NewsMarks::new(reads.len()))),
             reads: Arc::new(reads),
             order: ReadOrder::default(),
             checked: Weak::new(),
             misses: 0,
+            has_ended: false,
             is_stalled: false,
         }
     }
@@ -133,18 +138,20 @@ impl Feed {
             return Due::All;
         }
         if self.shard == service.context.shard {
-            let news = partitions::wait_for_news(&service.replication, &reader, &self.reads, isolation);
+            let news = partitions::wait_for_news(&service.replication, &reader, &self.reads, isolation, &self.marks);
             return Due::News(news.await);
         }
         let (_wanted, given_up) = flume::bounded::<()>(0);
         let reads = Arc::clone(&self.reads);
+        let marks = Arc::clone(&self.marks);
         let wait_there = move |service: Rc<Service<_>>| async move {
-            let news = partitions::wait_for_news(&service.replication, &reader, &reads, isolation);
+            let news = partitions::wait_for_news(&service.replication, &reader, &reads, isolation, &marks);
             let given_up = async {
                 let _disconnected = given_up.recv_async().await;
                 Vec::new()
             };
-            future::or(news, given_up).await
+            // In this order, a wait that was given up never takes the wake-up of the next one.
+            future::or(given_up, news).await
         };
         let news = service.router.call(service, self.shard, wait_there).await;
         news.map_or(Due::All, Due::News)
@@ -273,6 +280,7 @@ impl Feed {
         let offsets = Some((given.high_watermark, given.log_start));
         let is_known = std::mem::replace(&mut progress.told, offsets) == offsets;
         progress.has_ended = given.diverging.is_some() || given.preferred.is_some();
+        self.has_ended |= progress.has_ended;
         if let Some(next_offset) = given.bytes.next_offset() {
             let read = &mut Arc::make_mut(&mut self.reads)[place];
             push.offsets += next_offset.0.abs_diff(read.offset.0);
@@ -291,16 +299,18 @@ impl Feed {
 
     fn end(&mut self, place: usize, error_code: i16, push: &mut Push) {
         self.progress[place].has_ended = true;
+        self.has_ended = true;
         let key = self.reads[place].key;
         let data = response::of_error(key.partition.cast_signed(), error_code);
         response::append(&mut push.topics, key.topic, data);
     }
 
     fn remove_ended(&mut self) {
-        if self.progress.iter().any(|progress| progress.has_ended) {
+        if std::mem::take(&mut self.has_ended) {
             let mut progress = self.progress.iter();
             Arc::make_mut(&mut self.reads).retain(|_| progress.next().is_some_and(|p| !p.has_ended));
             self.progress.retain(|progress| !progress.has_ended);
+            self.marks = Arc::new(Mutex::new(NewsMarks::new(self.reads.len())));
         }
     }
 }
