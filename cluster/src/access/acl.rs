@@ -2,8 +2,9 @@
 //! denies counts more than any that allow. A topic's own dead letters are read and described with the
 //! rights to that topic.
 
-use std::{collections::BTreeSet, net::IpAddr};
+use std::net::IpAddr;
 
+use imbl::OrdSet;
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::letter_topics;
@@ -224,9 +225,9 @@ fn first(resource: ResourceType, pattern: PatternType, name: String) -> Acl {
     }
 }
 
-/// All entries of a cluster.
+/// All entries of a cluster. A copy shares those that do not change.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Acls(BTreeSet<Acl>);
+pub struct Acls(OrdSet<Acl>);
 
 impl Acls {
     /// Adds an entry.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use imbl::OrdMap;
 use rkyv::{Archive, Deserialize, Serialize};
 
 /// Whom one part of a quota is for.
@@ -107,7 +108,7 @@ pub(crate) struct AppliedQuota {
 
 /// All quotas of a cluster. Each limit has the unit of its [`QuotaKey`].
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Quotas(BTreeMap<QuotaEntity, BTreeMap<QuotaKey, u64>>);
+pub struct Quotas(OrdMap<QuotaEntity, BTreeMap<QuotaKey, u64>>);
 
 impl Quotas {
     /// Sets a limit, or removes it.

@@ -82,7 +82,7 @@ pub fn set_credential(
         return refused(format!("The salt must have from 1 to {NAME_MAX} bytes"));
     }
     let is_new = image.credential(user, mechanism).is_none();
-    if is_new && image.credentials().count() >= CREDENTIALS_MAX {
+    if is_new && image.credential_count() >= CREDENTIALS_MAX {
         return Err(ControllerError::PolicyViolation {
             reason: format!("there are {CREDENTIALS_MAX} credentials, the most that a cluster takes: delete some"),
         });
@@ -225,6 +225,7 @@ mod tests {
         let two = set(&one, "b", 2);
         assert_eq!(two.decoy_secret(), Some(&[1; 32]));
         assert_eq!(two.credentials().count(), 2);
+        assert_eq!(two.credential_count(), 2);
         assert_eq!(Image::default().apply(&two.snapshot()).snapshot(), two.snapshot());
         let gone = two.apply(&delete_credential(&two, "a", mechanism).expect("it is there"));
         assert!(gone.credential("a", mechanism).is_none() && gone.credential("b", mechanism).is_some());

@@ -106,7 +106,9 @@ pub struct Image {
     pub next_producer_id: i64,
     acls: Arc<Acls>,
     /// Credentials by user.
-    credentials: Arc<BTreeMap<String, BTreeMap<ScramMechanism, ScramCredential>>>,
+    credentials: OrdMap<String, BTreeMap<ScramMechanism, ScramCredential>>,
+    /// Number of credentials of all users.
+    credential_count: usize,
     decoy_secret: Option<[u8; 32]>,
     quotas: Arc<Quotas>,
     mirrored: Mirrored,
@@ -264,6 +266,12 @@ impl Image {
     #[must_use]
     pub fn credential(&self, user: &str, mechanism: ScramMechanism) -> Option<&ScramCredential> {
         self.credentials.get(user)?.get(&mechanism)
+    }
+
+    /// Number of credentials of all users.
+    #[must_use]
+    pub fn credential_count(&self) -> usize {
+        self.credential_count
     }
 
     /// All credentials, by user.
@@ -594,14 +602,15 @@ impl Image {
     }
 
     fn set_credential(&mut self, user: &str, mechanism: ScramMechanism, credential: Option<&ScramCredential>) {
-        let users = Arc::make_mut(&mut self.credentials);
-        let of_user = users.entry(user.to_owned()).or_default();
-        match credential {
+        let of_user = self.credentials.entry(user.to_owned()).or_default();
+        let before = match credential {
             Some(credential) => of_user.insert(mechanism, credential.clone()),
             None => of_user.remove(&mechanism),
         };
+        self.credential_count += usize::from(credential.is_some());
+        self.credential_count -= usize::from(before.is_some());
         if of_user.is_empty() {
-            users.remove(user);
+            self.credentials.remove(user);
         }
     }
 

@@ -290,7 +290,7 @@ fn of_cluster(image: &Image) -> [LimitUsage; 7] {
         ),
         (
             "credentials",
-            image.credentials().count(),
+            image.credential_count(),
             access::CREDENTIALS_MAX,
             "delete unused users",
         ),
