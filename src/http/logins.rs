@@ -1,51 +1,38 @@
 //! Who has sent a request: by a password (RFC 7617) or a token (RFC 6750).
-//!
-//! Invariant: a remembered password counts only while its user has it.
 
 use std::{
-    cell::RefCell,
-    collections::HashMap,
-    hash::Hash,
     sync::Arc,
     time::{Duration, SystemTime},
 };
 
 use hyper::{HeaderMap, header::AUTHORIZATION};
 use millrace_broker::kafka::{
-    auth::{authorizer::Access, basic, password::UsedPassword, security::Security, token_keys::TokenKeys},
+    auth::{
+        authorizer::Access,
+        basic,
+        password::{UsedPassword, VerifiedPasswords},
+        security::Security,
+        token_keys::TokenKeys,
+    },
     limits::connection_counts::RefusalReason,
     linux_calls,
 };
 use millrace_cluster::access::token::TokenError;
-use millrace_net::random;
 use millrace_settings::SaslMechanism;
-use siphasher::sip128::{Hasher128, SipHasher};
 
 use crate::{first_shard::FirstShard, refusal::GateRefusal};
-
-/// Users whose passwords are remembered. With more, all are forgotten.
-const REMEMBERED_MAX: usize = 10_000;
-
-/// A password that was right.
-struct Verified {
-    digest: u128,
-    password: UsedPassword,
-}
 
 pub(crate) struct Logins {
     shard: FirstShard,
     takes_passwords: bool,
     token_keys: Option<Arc<TokenKeys>>,
-    /// By user. A check takes milliseconds, and each request has the password.
-    verified: RefCell<HashMap<String, Verified>>,
-    /// Has a random key.
-    hasher: SipHasher,
+    /// Each request has the password, and need not wait for the shard.
+    verified: VerifiedPasswords,
 }
 
 impl Logins {
     /// `None` if clients do not log in.
     pub(crate) fn of(security: &Security, shard: FirstShard) -> Option<Self> {
-        let key: [u8; 16] = *random::bytes().first_chunk().expect("there are enough random bytes");
         let mechanisms = &security.mechanisms;
         let has_password = |it: &SaslMechanism| match it {
             SaslMechanism::Plain | SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => true,
@@ -55,8 +42,7 @@ impl Logins {
             shard,
             takes_passwords: mechanisms.iter().any(has_password),
             token_keys: security.token_keys.clone(),
-            verified: RefCell::default(),
-            hasher: SipHasher::new_with_key(&key),
+            verified: VerifiedPasswords::default(),
         })
     }
 
@@ -128,32 +114,16 @@ impl Logins {
 
     async fn check_password(&self, user: String, given: String) -> Result<UsedPassword, GateRefusal> {
         let view = self.shard.view().ok_or(GateRefusal::Starting)?;
-        let mut hasher = self.hasher;
-        given.hash(&mut hasher);
-        let digest = hasher.finish128().as_u128();
-        if let Some(known) = self.verified.borrow().get(&user)
-            && known.digest == digest
-            && known.password.is_in(&view.image)
-        {
-            return Ok(known.password.clone());
+        if let Some(used) = self.verified.find(&view.image, &user, &given) {
+            return Ok(used);
         }
-        let name = user.clone();
+        let password = given.clone();
         let check = self
             .shard
-            .ask(async move |service| linux_calls::check_password(&service, &name, &given).await);
-        let password = check.await.ok_or(GateRefusal::Busy)?.ok_or_else(wrong_password)?;
-        // Otherwise it would count for as long as another user has its password.
-        assert_eq!(password.user(), user, "a password is remembered for its own user");
-        let mut verified = self.verified.borrow_mut();
-        if verified.len() >= REMEMBERED_MAX {
-            verified.clear();
-        }
-        let known = Verified {
-            digest,
-            password: password.clone(),
-        };
-        verified.insert(user, known);
-        Ok(password)
+            .ask(async move |service| linux_calls::check_password(&service, &user, &password).await);
+        let used = check.await.ok_or(GateRefusal::Busy)?.ok_or_else(wrong_password)?;
+        self.verified.remember(&given, &used);
+        Ok(used)
     }
 }
 

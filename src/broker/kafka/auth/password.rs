@@ -1,9 +1,16 @@
 //! The stored password on which a login rests. The login ends when that password is replaced or deleted.
 
+use std::{cell::RefCell, collections::HashMap};
+
 use millrace_cluster::{
     access::scram::{ScramCredential, ScramMechanism},
     metadata::Image,
 };
+use millrace_net::random;
+use siphasher::sip128::SipHasher;
+
+/// Users whose passwords are remembered. With more, all are forgotten.
+const REMEMBERED_MAX: usize = 10_000;
 
 /// A user's password, as the metadata had it when a login began.
 #[derive(Clone, Debug)]
@@ -26,6 +33,15 @@ impl UsedPassword {
         }
     }
 
+    /// The mechanism whose credential a password in clear text is checked against.
+    pub(in crate::kafka) fn mechanism_for_plain(image: &Image, user: &str) -> ScramMechanism {
+        let is_known = |mechanism: &ScramMechanism| image.credential(user, *mechanism).is_some();
+        ScramMechanism::ALL
+            .into_iter()
+            .find(is_known)
+            .unwrap_or(ScramMechanism::Sha256)
+    }
+
     /// The name of its user.
     #[must_use]
     pub fn user(&self) -> &str {
@@ -46,5 +62,49 @@ impl UsedPassword {
             self.checked_version = image.version;
         }
         is_valid
+    }
+}
+
+/// Passwords that were right, as keyed hashes. The check against a stored credential takes a millisecond or more.
+///
+/// Invariant: a remembered password counts only while a new check would accept it.
+pub struct VerifiedPasswords {
+    by_user: RefCell<HashMap<String, (u128, UsedPassword)>>,
+    /// Has a random key.
+    hasher: SipHasher,
+}
+
+impl Default for VerifiedPasswords {
+    fn default() -> Self {
+        let key: [u8; 16] = *random::bytes().first_chunk().expect("there are enough random bytes");
+        Self {
+            by_user: RefCell::default(),
+            hasher: SipHasher::new_with_key(&key),
+        }
+    }
+}
+
+impl VerifiedPasswords {
+    /// `None` says nothing about the password: it must be checked then.
+    #[must_use]
+    pub fn find(&self, image: &Image, user: &str, password: &str) -> Option<UsedPassword> {
+        let given = self.digest(password);
+        let by_user = self.by_user.borrow();
+        let (digest, used) = by_user.get(user)?;
+        let is_current = used.is_in(image) && used.mechanism == UsedPassword::mechanism_for_plain(image, user);
+        (*digest == given && is_current).then(|| used.clone())
+    }
+
+    /// Notes that `password` has passed the check against `used`.
+    pub fn remember(&self, password: &str, used: &UsedPassword) {
+        let mut by_user = self.by_user.borrow_mut();
+        if by_user.len() >= REMEMBERED_MAX {
+            by_user.clear();
+        }
+        by_user.insert(used.user.clone(), (self.digest(password), used.clone()));
+    }
+
+    fn digest(&self, password: &str) -> u128 {
+        self.hasher.hash(password.as_bytes()).as_u128()
     }
 }

@@ -605,13 +605,17 @@ pub(crate) async fn check_password(
 /// The hash takes milliseconds, so the caller must have a turn among the handshakes.
 async fn verify_password(service: &Service<impl NodePlatform>, user: &str, password: &str) -> Option<UsedPassword> {
     let view = service.context.view();
-    let is_known = |m: &ScramMechanism| view.image.credential(user, *m).is_some();
-    let mechanism = ScramMechanism::ALL.into_iter().find(is_known);
-    let mechanism = mechanism.unwrap_or(ScramMechanism::Sha256);
+    if let Some(used) = service.passwords.find(&view.image, user, password) {
+        return Some(used);
+    }
+    let mechanism = UsedPassword::mechanism_for_plain(&view.image, user);
     let credential = credential(&view.image, user, mechanism);
     let used = UsedPassword::of(&view.image, user, mechanism);
-    let password = password.to_owned();
-    let hash = move || credential.is_of(mechanism, &password);
+    let given = password.to_owned();
+    let hash = move || credential.is_of(mechanism, &given);
     let is_right = service.context.host.spawn_blocking(hash).await;
-    (is_right && used.is_in(&service.context.image())).then_some(used)
+    (is_right && used.is_in(&service.context.image())).then(|| {
+        service.passwords.remember(password, &used);
+        used
+    })
 }

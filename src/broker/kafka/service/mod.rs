@@ -49,7 +49,7 @@ use self::{
 };
 pub use self::{local::Local, owner::Owner, peer::Peer, reply::Reply, unappended::Unappended};
 use super::{
-    auth::{authorizer::Authorizer, security::Security},
+    auth::{authorizer::Authorizer, password::VerifiedPasswords, security::Security},
     limits::{
         buckets::Buckets, connection_counts::ConnectionCounts, long_responses::LongResponses,
         request_memory::RequestMemory, response_memory::UnreadResponses, unpacking_memory::UnpackingMemory,
@@ -140,6 +140,7 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub local: Local,
     /// TLS handshakes and checks of passwords that compute at the same time.
     pub handshakes: Rc<Budget>,
+    pub(crate) passwords: VerifiedPasswords,
     /// Rates of clients that have quotas, on the first shard.
     pub buckets: Buckets,
     /// Fetch sessions of this shard's connections.
@@ -234,6 +235,7 @@ impl<P: NodePlatform> Service<P> {
             connections: Connections::default(),
             admission: Admission::default(),
             handshakes: Budget::new(HANDSHAKES_MAX),
+            passwords: VerifiedPasswords::default(),
             buckets: Buckets::default(),
             sessions: RefCell::new(sessions),
             watches: Budget::of(pools.watches.coarse_allowance(buffers.sessions as u64 * shards)),
