@@ -15,7 +15,7 @@ use super::{
     group::{CommitId, GroupMetadata},
     lender::{Exchanged, Lender, REFUSAL_PAUSE, Unit},
     machine::{ConsumerMachine, Stats},
-    position::{Offsets, Seek, TopicPartition},
+    position::{Offsets, Position, Seek, TopicPartition},
     record::Record,
     stream::PendingPoll,
 };
@@ -210,6 +210,12 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
     #[must_use]
     pub fn positions(&self) -> Offsets {
         self.driver.access(ConsumerMachine::positions)
+    }
+
+    /// One of the [`positions`](Self::positions), at a cost that does not grow with their number.
+    #[must_use]
+    pub fn known_position(&self, partition: &TopicPartition) -> Option<Position> {
+        self.driver.access(|machine| machine.known_position(partition))
     }
 
     /// A partition's high watermark in the last response for it.

@@ -17,7 +17,7 @@ use super::{
     lag::{Lag, ReadLag},
     lookups::Lookups,
     pattern::{Matches, Pattern},
-    position::{Offsets, Seek, TopicPartition},
+    position::{Offsets, Position, Seek, TopicPartition},
     reads::Reads,
     shared::ConsumerShared,
 };
@@ -295,6 +295,11 @@ impl ConsumerMachine {
     /// See [`Consumer::positions`](super::Consumer::positions).
     pub fn positions(&mut self) -> Offsets {
         self.reads.positions()
+    }
+
+    /// See [`Consumer::known_position`](super::Consumer::known_position).
+    pub fn known_position(&mut self, partition: &TopicPartition) -> Option<Position> {
+        self.reads.known_position(partition)
     }
 
     /// See [`Consumer::high_watermark`](super::Consumer::high_watermark).

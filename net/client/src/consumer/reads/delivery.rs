@@ -7,7 +7,7 @@ use crate::{
     consumer::{
         batch::Batch,
         event::{Cause, Event},
-        position::{Offsets, TopicPartition},
+        position::{Offsets, Position, TopicPartition},
     },
     error::{ConsumeError, Error},
 };
@@ -176,6 +176,16 @@ impl Reads {
     pub(crate) fn position(&mut self, key: &TopicPartition) -> Option<i64> {
         self.follow_loan();
         self.partitions.get(key)?.position
+    }
+
+    /// One of the [`positions`](Self::positions).
+    pub(crate) fn known_position(&mut self, key: &TopicPartition) -> Option<Position> {
+        self.follow_loan();
+        let partition = self
+            .partitions
+            .get(key)
+            .filter(|p| p.ownership != Ownership::Released)?;
+        Some(partition.position_at(partition.position?))
     }
 
     /// The positions after what was handed out.

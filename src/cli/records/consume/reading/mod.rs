@@ -142,13 +142,13 @@ impl Reading {
         let total = (self.plan.ends.as_ref()).and_then(|ends| self.plan.distance(|key| ends.get(key).copied()));
         let mut meter = self.printer.meter(total.filter(|total| *total <= self.printer.left));
         let mut is_read = self.is_read();
+        let mut surveyed_at = Instant::now();
+        // Whether the last poll has found nothing, so that all is written out.
+        let mut is_quiet = true;
         while !is_read && self.printer.left > 0 && !self.stop.load(Ordering::Relaxed) {
-            let wait = if self.printer.ends.is_empty() {
-                TICK
-            } else {
-                Duration::ZERO
-            };
-            match self.consumer.poll(wait) {
+            let polled = self.consumer.poll(if is_quiet { TICK } else { Duration::ZERO });
+            is_quiet = matches!(polled, Ok(None));
+            match polled {
                 Ok(Some(Event::Data(record))) => {
                     let (key, after) = (record.topic_partition(), record.position());
                     let (end, is_same_topic) = (self.plan.end(key), self.plan.has_topic_of(key, &after));
@@ -161,9 +161,10 @@ impl Reading {
                         let topic = key.topic.clone();
                         self.note_new_topic(&topic);
                         self.plan.topics.insert(topic, after.topic_id);
-                    } else if after.offset >= end {
+                    } else if after.offset > end {
                         let key = key.clone();
-                        // This fails only for a partition that is gone anyway.
+                        // A pause replaces the subscription, so only partitions that go on after their end get one.
+                        // It fails only for a partition that is gone anyway.
                         _ = self.consumer.pause(&key);
                     } else {
                         if self.printer.out.len() >= OUTPUT_BYTES {
@@ -195,9 +196,13 @@ impl Reading {
                 }
             }
             self.write()?;
-            self.pass_markers();
-            meter.update(|| self.progress());
-            is_read = self.is_read() || self.is_idle()?;
+            // Not after each event: there may be one for each partition.
+            if is_quiet && self.plan.ends.is_some() || surveyed_at.elapsed() >= TICK {
+                self.pass_markers();
+                meter.update(|| self.progress());
+                is_read = self.is_read() || self.is_idle()?;
+                surveyed_at = Instant::now();
+            }
         }
         self.write()
     }
@@ -271,7 +276,7 @@ impl Reading {
             }
             _ => {}
         }
-        let position = self.consumer.positions().remove(&key);
+        let position = self.consumer.known_position(&key);
         let position = position.filter(|position| position.offset == offset);
         if let Some(position) = position.filter(|_| self.plan.topic_id(&key).is_nil()) {
             self.plan.topics.insert(key.topic.clone(), position.topic_id);
@@ -385,7 +390,8 @@ impl Reading {
         }
         out.clear();
         self.printer.out = out;
-        self.printed.append(&mut self.printer.ends);
+        // `append` would rebuild the whole map.
+        self.printed.extend(std::mem::take(&mut self.printer.ends));
         self.commit_if_due()
     }
 }
