@@ -432,6 +432,33 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 1_000, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
         #[test]
+        fn whole_batches_are_those_that_parsing_finds_before_a_fault_or_the_end_of_the_bytes(
+            batches in batches(),
+            damages in prop::collection::vec((0_u8..5, 0_usize..12, 0_usize..5_000, 1_usize..9_000), 0..2),
+            len in 0_usize..60_000,
+            wanted_len in 0_u32..12_000,
+        ) {
+            let segment = Segment::new(&batches);
+            let mut file = segment.file.clone();
+            damages.into_iter().for_each(|it| damage(&segment, &mut file, it));
+            let at_hand = &file[BLOCK as usize..file.len().min(BLOCK as usize + len)];
+            let parsed = read_all(segment.cursor(), &file, 0);
+            let is_wanted = |header: &BatchHeader| header.payload_len <= wanted_len;
+            let end = |header: &BatchHeader| header.segment_position as usize + HEADER_LEN + header.payload_len as usize;
+            let is_taken = |header: &BatchHeader| is_wanted(header) && end(header) <= BLOCK as usize + at_hand.len();
+            let expected = Vec::from_iter(parsed.iter().map_while(|found| found.ok().filter(is_taken)));
+
+            let mut cursor = segment.cursor();
+            let mut taken = Vec::new();
+            while let Some((header, payload)) = cursor.take_whole(at_hand, BLOCK, is_wanted) {
+                prop_assert_eq!(crc32c::crc32c(&at_hand[payload]), header.payload_crc);
+                taken.push(header);
+            }
+            prop_assert_eq!(&taken, &expected);
+            prop_assert_eq!(&read_all(cursor, &file, 0)[..], &parsed[taken.len()..], "the cursor has stayed");
+        }
+
+        #[test]
         fn every_reader_finds_exactly_the_intact_batches(
             batches in batches(),
             damages in prop::collection::vec(
