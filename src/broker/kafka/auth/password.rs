@@ -108,3 +108,30 @@ impl VerifiedPasswords {
         self.hasher.hash(password.as_bytes()).as_u128()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use millrace_cluster::metadata::MetadataRecord;
+
+    use super::*;
+
+    #[test]
+    fn a_remembered_password_counts_only_while_a_new_check_would_use_its_credential() {
+        let [first, second] = ScramMechanism::ALL;
+        let set = |mechanism, secret: Option<&[u8]>| MetadataRecord::Credential {
+            user: "ann".into(),
+            mechanism,
+            credential: secret.map(|secret| ScramCredential::decoy(mechanism, "ann", secret)),
+        };
+        let image = Image::default().apply(&[set(second, Some(b"old"))]);
+        let passwords = VerifiedPasswords::default();
+        passwords.remember("right", &UsedPassword::of(&image, "ann", second));
+        assert!(passwords.find(&image, "ann", "right").is_some());
+        assert!(passwords.find(&image, "ann", "wrong").is_none());
+        assert!(passwords.find(&image, "bob", "right").is_none());
+        for change in [set(second, Some(b"new")), set(second, None), set(first, Some(b"new"))] {
+            let changed = image.apply(std::slice::from_ref(&change));
+            assert!(passwords.find(&changed, "ann", "right").is_none(), "{change:?}");
+        }
+    }
+}
