@@ -180,6 +180,27 @@ def test_old_and_new_records_are_pushed_in_order_and_a_new_subscription_replaces
         assert (server.metric("millrace_subscriptions"), server.response_memory()) == (0, 0)
 
 
+def test_partitions_that_were_idle_through_pushes_and_the_end_of_another_are_still_pushed(server):
+    topic = server.client.create(partitions=12)
+    with Subscriber(server.broker.port) as reader:
+        offsets = {partition: 0 for partition in range(12)}
+        assert reader.subscribe(reader.topic_id(topic), {**offsets, 1: 1_000}) == OK
+        reader.until(lambda: reader.errors)
+        for partition in [0] * 5 + [*range(11, 1, -1)] * 2:
+            count = len(reader.values[partition])
+            server.produce(topic, partition, "new")
+            reader.until(lambda partition=partition, count=count: len(reader.values[partition]) > count)
+        assert reader.errors == {1: "OFFSET_OUT_OF_RANGE"}
+
+
+def test_consume_reads_many_partitions_with_few_subscriptions(server):
+    topic = server.client.create(partitions=200)
+    for partition in range(200):
+        server.produce(topic, partition, str(partition))
+    assert sorted(map(int, run(server.broker, "consume", topic).split())) == list(range(200))
+    assert 1 <= server.metric("millrace_request_duration_seconds_count", api="Subscribe") <= 3
+
+
 def test_credit_bounds_what_is_pushed_and_partitions_take_turns(server):
     topic = server.client.create(partitions=4)
     for n in range(20):
