@@ -80,6 +80,22 @@ def test_time_that_the_output_takes_is_no_failure_of_the_brokers(broker, consume
     assert f"0 {11_999:0{WIDTH}}\n" in rest and f"1 {11_999:0{WIDTH}}\n" in rest
 
 
+def test_a_partition_that_was_printed_whole_may_go_offline(make_cluster, consume):
+    cluster = make_cluster()
+    cluster.create("t", 2, 1)
+    for partition in (0, 1):
+        run(cluster, "produce", "t", "--partition", partition, input=lines(300 * partition, 300 * (partition + 1)))
+    process = consume(cluster, "t")
+    printed = [int(process.stdout.readline()) for _ in range(340)]
+    [finished] = [partition for partition in (0, 1) if 300 * partition + 299 in printed]
+    cluster.node(cluster.partitions("t")[finished].leader).kill()
+    # Longer than a consumer waits for a silent partition.
+    time.sleep(35)
+    printed += map(int, process.stdout)
+    assert (process.wait(30), process.stderr.read()) == (0, "")
+    assert sorted(printed) == list(range(600))
+
+
 @pytest.mark.parametrize("kept", [10, 4000])
 def test_a_partition_that_has_become_shorter_is_read_to_its_new_end(make_broker, consume, tmp_path, kept):
     broker = make_broker(settings={"journal.bytes": "33554432"})

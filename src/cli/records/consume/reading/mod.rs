@@ -204,7 +204,9 @@ impl Reading {
                 surveyed_at = Instant::now();
             }
         }
-        self.write()
+        self.write()?;
+        self.pass_markers();
+        Ok(())
     }
 
     /// The records that were printed, and the offsets that were passed.
@@ -221,6 +223,12 @@ impl Reading {
             && self.unsettled.is_empty()
             && !is_sharing
             && (self.printed.iter()).all(|(key, printed)| printed.offset >= self.plan.end(key))
+    }
+
+    /// Pauses a partition that was printed to its end: its later troubles do not matter. Returns whether it was.
+    fn pause_if_printed(&mut self, key: &TopicPartition) -> bool {
+        let is_printed = (self.printed.get(key)).is_some_and(|printed| printed.offset >= self.plan.end(key));
+        is_printed && !self.unsettled.contains(key) && self.consumer.pause(key).is_ok()
     }
 
     /// Advances past offsets that have no records to print. All consumed records must have been
@@ -260,6 +268,9 @@ impl Reading {
     }
 
     fn note_move(&mut self, key: TopicPartition, offset: i64, cause: Cause) {
+        if matches!(cause, Cause::OutOfRange { .. } | Cause::Truncated { .. }) && self.pause_if_printed(&key) {
+            return;
+        }
         self.unsettled.remove(&key);
         if cause == Cause::Committed {
             self.committed.insert(key.clone(), offset);
@@ -337,6 +348,11 @@ impl Reading {
 
     /// Returns a consumer error, unless the topic is followed and the cause may be temporary.
     fn bear(&mut self, error: Error) -> Result<(), ClientError> {
+        if let Error::Consume(ConsumeError::Stalled { topic, partition, .. }) = &error
+            && self.pause_if_printed(&TopicPartition::new(topic.as_str(), *partition))
+        {
+            return Ok(());
+        }
         let is_endless = self.plan.ends.is_none() && self.plan.idle_timeout.is_none();
         let is_patient = is_endless && (self.plan.group.is_none() || self.begun.is_some());
         // The consumer reports a missing topic again each `PATIENCE`.
