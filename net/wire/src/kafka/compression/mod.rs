@@ -453,7 +453,7 @@ pub struct Packer {
 
 enum Sink {
     #[cfg(feature = "gzip")]
-    Gzip(flate2::write::GzEncoder<Vec<u8>>),
+    Gzip(Box<flate2::write::GzEncoder<Vec<u8>>>),
     /// In the framing of snappy-java, which Kafka's clients read.
     #[cfg(feature = "snappy")]
     Snappy(Vec<u8>),
@@ -468,10 +468,10 @@ impl Sink {
     fn new(codec: i16, level: Level, plain_bytes: usize) -> Option<io::Result<Self>> {
         match codec {
             #[cfg(feature = "gzip")]
-            1 => Some(Ok(Self::Gzip(flate2::write::GzEncoder::new(
+            1 => Some(Ok(Self::Gzip(Box::new(flate2::write::GzEncoder::new(
                 Vec::new(),
                 level.of_gzip(),
-            )))),
+            ))))),
             // The framing's version, and the lowest version that can read it.
             #[cfg(feature = "snappy")]
             2 => Some(Ok(Self::Snappy([SNAPPY_JAVA, &[0, 0, 0, 1, 0, 0, 0, 1]].concat()))),
