@@ -122,7 +122,9 @@ mod tests {
             let mut loads: Vec<PartitionLoad> = work.iter().enumerate()
                 .map(|(p, (core, work))| PartitionLoad { key: key(p as u32), core: *core, work: *work, movable: true })
                 .collect();
-            let on = |loads: &[PartitionLoad], core| loads.iter().filter(|l| l.core == core).map(|l| l.work).sum::<u64>();
+            let on = |loads: &[PartitionLoad], core| {
+                loads.iter().filter(|l| l.core == core).map(|l| l.work).sum::<u64>()
+            };
             let most = |loads: &[PartitionLoad]| (0..4).map(|core| on(loads, core)).max();
             let mut moves = 0;
             while let Some((key, to)) = relief(&loads, &[0, 1, 2, 3], 1) {

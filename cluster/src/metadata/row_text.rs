@@ -65,7 +65,8 @@ codecs! {
     () => |_nothing| String::new(), |text| text.is_empty().then_some(());
     bool, u32, u64, i64, usize, String => |value| value.to_string(), |text| text.parse().ok();
     NodeId, LeaderEpoch => |value| value.0.to_string(), |text| text.parse().ok().map(Self);
-    DelegationToken, DeletedTopic, Link, Missing, Moved, Origin, QuotaEntity, RestoredTopic, TopicOrigin, Vec<i64>, Vec<u32>,
+    DelegationToken, DeletedTopic, Link, Missing, Moved, Origin, QuotaEntity, RestoredTopic, TopicOrigin, Vec<i64>,
+    Vec<u32>,
     Vec<(i32, i64)> =>
         |value| serde_json::to_string(value).expect("texts and numbers are JSON"),
         |text| serde_json::from_str(text).ok();

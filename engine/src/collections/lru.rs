@@ -143,7 +143,9 @@ mod tests {
                             model.push(used);
                         }
                     }
-                    CacheAction::Peek(key) => prop_assert_eq!(lru.peek(&key).copied(), at(&model, key).map(|i| model[i].1)),
+                    CacheAction::Peek(key) => {
+                        prop_assert_eq!(lru.peek(&key).copied(), at(&model, key).map(|i| model[i].1));
+                    }
                     CacheAction::Insert(key, weight) => {
                         lru.insert(key, n, weight);
                         model.retain(|m| m.0 != key);

@@ -444,7 +444,7 @@ mod tests {
             let at_hand = &file[BLOCK as usize..file.len().min(BLOCK as usize + len)];
             let parsed = read_all(segment.cursor(), &file, 0);
             let is_wanted = |header: &BatchHeader| header.payload_len <= wanted_len;
-            let end = |header: &BatchHeader| header.segment_position as usize + HEADER_LEN + header.payload_len as usize;
+            let end = |it: &BatchHeader| it.segment_position as usize + HEADER_LEN + it.payload_len as usize;
             let is_taken = |header: &BatchHeader| is_wanted(header) && end(header) <= BLOCK as usize + at_hand.len();
             let expected = Vec::from_iter(parsed.iter().map_while(|found| found.ok().filter(is_taken)));
 

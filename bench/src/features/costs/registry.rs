@@ -157,7 +157,8 @@ const ORDER_SCHEMA: &str = r#"{"type": "record", "name": "Order", "fields": [
     {"name": "state", "type": {"type": "enum", "name": "State", "symbols": ["NEW", "PAID"]}},
     {"name": "note", "type": ["null", "string"]},
     {"name": "items", "type": {"type": "array", "items": {"type": "record", "name": "Item", "fields": [
-        {"name": "sku", "type": "string"}, {"name": "count", "type": "int"}, {"name": "price", "type": "double"}]}}}]}"#;
+        {"name": "sku", "type": "string"}, {"name": "count", "type": "int"},
+        {"name": "price", "type": "double"}]}}}]}"#;
 /// A value of that schema. A small number or a length is one byte of twice its value.
 const ORDER_AVRO: &[u8] = b"\x54\x1acustomer-1234\x02\x02\x2aLeave it at the door.\
     \x04\x0asku-1\x02\0\0\0\0\0\0\xd0\x3f\x0asku-2\x04\0\0\0\0\0\0\xf8\x3f\0";

@@ -58,7 +58,9 @@ impl Leader {
         match status {
             // It has the batch already, or lacks one before it. All requests on the way would be
             // answered like this one, and have more sent again: none of their answers counts.
-            FollowerStatus::Log(ends) if matches!(&follower.progress, FollowerProgress::Following { next, .. } if *next != ends.log_end) =>
+            FollowerStatus::Log(ends)
+                if matches!(&follower.progress, FollowerProgress::Following { next, .. }
+                    if *next != ends.log_end) =>
             {
                 follower.probe_again();
                 return false;
@@ -138,7 +140,8 @@ impl Leader {
         }
         assert!(
             follower.durable_end <= durable_before
-                || matches!(follower.progress, FollowerProgress::Following { next, .. } if follower.durable_end <= next),
+                || matches!(follower.progress, FollowerProgress::Following { next, .. }
+                    if follower.durable_end <= next),
             "node {node} counts as durable beyond what it shares with the leader: {follower:?}"
         );
         self.update();

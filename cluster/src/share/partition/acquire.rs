@@ -99,8 +99,8 @@ impl SharePartition {
         self.acquirable().filter(|(next, _)| *next < log_end)
     }
 
-    /// The runs that count toward [`ShareLimits::runs_max`](super::ShareLimits::runs_max). Each unfinished record counts as a
-    /// run, since acknowledgements can make it one.
+    /// The runs that count toward [`ShareLimits::runs_max`](super::ShareLimits::runs_max). Each unfinished record
+    /// counts as a run, since acknowledgements can make it one.
     #[must_use]
     pub fn run_usage(&self) -> Usage {
         let tally = self.runs.tally();

@@ -60,7 +60,8 @@ impl ProducerStates {
         user
     }
 
-    /// Whether a leader may take a new producer of `user`. It may forget one that last wrote before `before_ms` for that.
+    /// Whether a leader may take a new producer of `user`. It may forget one that last wrote before `before_ms` for
+    /// that.
     pub(crate) fn make_room(&mut self, user: Option<User>, before_ms: i64) -> bool {
         let has_half = 2 * self.len_of(user) >= self.len();
         let max = if has_half { PRODUCERS_MAX } else { ADMITTED_MAX };

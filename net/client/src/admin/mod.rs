@@ -125,7 +125,8 @@ methods! {
     ///
     /// # Errors
     /// [`Error::UnknownTopic`]; [`Error::Broker`] with `InvalidConfig`, and then nothing is changed.
-    fn set_topic_settings(name: &str, settings: &[(&str, Option<&str>)]) -> () = AdminChange::settings(Resource::Topic, name, settings);
+    fn set_topic_settings(name: &str, settings: &[(&str, Option<&str>)]) -> ()
+        = AdminChange::settings(Resource::Topic, name, settings);
 
     /// Changes some of a group's settings, such as `share.auto.offset.reset`; `None` restores the
     /// default. The group need not exist yet. Other brokers apply the change a moment later.

@@ -212,7 +212,8 @@ impl Classic {
             && let Some(sent) = self.heartbeat_on(network, Lane::Probe)?
         {
             self.probe.as_mut().expect("it was just seen").sent = Some(sent);
-            if matches!(self.state, ClassicState::Joining(join) | ClassicState::Syncing(join) if join.route.broker != sent.route.broker)
+            if matches!(self.state, ClassicState::Joining(join) | ClassicState::Syncing(join)
+                if join.route.broker != sent.route.broker)
             {
                 let about = format!("group {}", self.coordinator.group);
                 return Err(Error::broker(ResponseError::NotCoordinator.code(), about, None));

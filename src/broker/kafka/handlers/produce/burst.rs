@@ -68,8 +68,8 @@ impl BurstKind {
     }
 }
 
-/// The appends of requests that [share a burst](BurstKind::shares_burst_with). They have one user, since a login waits for
-/// all earlier responses.
+/// The appends of requests that [share a burst](BurstKind::shares_burst_with). They have one user, since a login waits
+/// for all earlier responses.
 pub(crate) struct Burst {
     appends: Vec<(usize, Append)>,
     wait: Wait,

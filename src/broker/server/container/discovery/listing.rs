@@ -34,8 +34,8 @@ const PAUSE: Duration = Duration::from_millis(250);
 pub(in crate::server) struct Listing {
     pub(super) discovery: Discovery,
     pub(super) own: RosterLine,
-    /// The file [`DISCOVERED`](millrace_settings::container_tasks::DISCOVERED), while the cluster may not know this broker's
-    /// address.
+    /// The file [`DISCOVERED`](millrace_settings::container_tasks::DISCOVERED), while the cluster may not know this
+    /// broker's address.
     pub(super) outdated_mark: Option<PathBuf>,
 }
 
