@@ -10,12 +10,12 @@
 // A length or count that is stored or sent must not wrap.
 #![cfg_attr(not(test), warn(clippy::cast_possible_truncation))]
 
+#[cfg(feature = "runtime")]
 pub mod listener;
 #[cfg(feature = "runtime")]
 pub mod local;
 #[cfg(feature = "runtime")]
 pub mod quic;
-#[cfg(feature = "runtime")]
 pub mod random;
 pub mod reloaded;
 #[cfg(feature = "runtime")]
