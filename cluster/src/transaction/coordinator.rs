@@ -200,7 +200,7 @@ impl Coordinator {
         self.entries.get(id).is_none_or(TransactionSlot::is_idle)
     }
 
-    /// Decides a request. `unused_id` is the id that [`Step::NeedsProducerId`] asked for, and is
+    /// Decides a request. `unused_id` is the id that [`TransactionStep::NeedsProducerId`] asked for, and is
     /// valid for one step.
     ///
     /// # Errors
@@ -263,7 +263,7 @@ impl Coordinator {
         })
     }
 
-    /// The record of a [`Step::Write`] is committed.
+    /// The record of a [`TransactionStep::Write`] is committed.
     pub fn written(&mut self, id: &str) {
         let mut ended = None;
         self.update(id, |entry| {
@@ -286,7 +286,7 @@ impl Coordinator {
         }
     }
 
-    /// The record of a [`Step::Write`] was not committed in time. It may still be committed, which
+    /// The record of a [`TransactionStep::Write`] was not committed in time. It may still be committed, which
     /// is safe: no response or marker depends on it, and the id's next record replaces it.
     pub fn not_written(&mut self, id: &str) {
         self.update(id, |entry| entry.writing = None);

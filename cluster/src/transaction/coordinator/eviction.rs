@@ -60,7 +60,7 @@ impl Coordinator {
 
     /// Begins to remove an id, unless it is in use again. The driver appends the record of
     /// [`evicted_ms`](Self::evicted_ms) and then one without a value for the id, and continues as
-    /// after a [`Step::Write`](super::Step::Write).
+    /// after a [`TransactionStep::Write`](super::TransactionStep::Write).
     pub fn evict(&mut self, id: &str, now: i64) -> bool {
         let from_ms = self.entries.get(id).and_then(|entry| entry.spare_from_ms(&self.config));
         let is_spare = from_ms.is_some_and(|from_ms| from_ms <= now);

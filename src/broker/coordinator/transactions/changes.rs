@@ -103,7 +103,7 @@ impl<P: Platform> Transactions<P> {
         waited
     }
 
-    /// Commits the record of a [`Step::Write`], and starts the markers that follow from it.
+    /// Commits the record of a [`TransactionStep::Write`], and starts the markers that follow from it.
     async fn write(self: &Rc<Self>, ids: &Ids<P>, id: &str, value: Option<Bytes>) -> Result<(), TransactionError> {
         let is_written = Cell::new(false);
         let writing = Writing { ids, id, is_written };
