@@ -17,7 +17,7 @@ use quinn::{
     AckFrequencyConfig, ConnectionError, EndpointConfig, IdleTimeout, ServerConfig, TransportConfig,
     TransportErrorCode, VarInt, congestion::CubicConfig, rustls::pki_types::CertificateDer,
 };
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, Type};
 use thiserror::Error;
 
 use super::{
@@ -25,6 +25,7 @@ use super::{
     runtime::ShardRuntime,
     send_buffer,
     silence::{self, Expectation, Silence},
+    socket::Socket,
     stream::{FrameReceiver, FrameSender},
     tls::{self, Credentials},
 };
@@ -120,7 +121,7 @@ impl From<ConnectionError> for LinkError {
 /// # Errors
 /// What the system says, for example that the port is in use.
 pub fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
+    let socket = socket2::Socket::new(Domain::for_address(address), Type::DGRAM, Some(Protocol::UDP))?;
     // More than the host allows is cut by the kernel.
     let _ = socket.set_recv_buffer_size(SOCKET_BUFFER);
     let _ = socket.set_send_buffer_size(SOCKET_BUFFER);
@@ -253,9 +254,10 @@ impl Endpoint {
         config
             .max_udp_payload_size(MTU_MAX)
             .map_err(|e| failed(e.to_string()))?;
-        let runtime = ShardRuntime { mtu_max: MTU_MAX };
-        let endpoint =
-            quinn::Endpoint::new(config, Some(server), socket, Arc::new(runtime)).map_err(|e| failed(e.to_string()))?;
+        let socket = Socket::new(socket, MTU_MAX).map_err(|e| failed(e.to_string()))?;
+        let runtime = Arc::new(ShardRuntime(socket.clone()));
+        let endpoint = quinn::Endpoint::new_with_abstract_socket(config, Some(server), Arc::new(socket), runtime)
+            .map_err(|e| failed(e.to_string()))?;
         Ok(Self {
             quinn: endpoint,
             trust: Rc::new(Trust {

@@ -1,11 +1,13 @@
 //! Frames on a QUIC stream: four bytes of length, little-endian, then so many bytes.
 
+use std::{array, mem, ops::Range};
+
 use bytes::Bytes;
 
 use super::{endpoint::LinkError, reassembly::Reassembly};
 
-/// Bytes asked of a stream at once.
-const READ_BYTES: usize = 256 << 10;
+/// Chunks asked of a stream at once. A chunk is one packet's data, and each call takes the connection's lock.
+const READ_CHUNKS: usize = 32;
 
 /// Shorter parts are copied into one chunk. For each chunk that it sends, quinn walks through all that are not
 /// acknowledged, so a backlog of small ones takes quadratic time.
@@ -66,7 +68,7 @@ fn chunks_of(frames: impl IntoIterator<Item = Vec<Bytes>>) -> Vec<Bytes> {
             if part.len() <= COPIED_MAX {
                 joined.extend_from_slice(&part);
             } else {
-                chunks.extend([std::mem::take(&mut joined).into(), part]);
+                chunks.extend([mem::take(&mut joined).into(), part]);
             }
         }
     }
@@ -78,6 +80,9 @@ fn chunks_of(frames: impl IntoIterator<Item = Vec<Bytes>>) -> Vec<Bytes> {
 /// Receives frames in order.
 pub struct FrameReceiver {
     stream: quinn::RecvStream,
+    chunks: Box<[Bytes; READ_CHUNKS]>,
+    /// The chunks that `frames` has not had yet.
+    unread: Range<usize>,
     frames: Reassembly,
     frame_max: usize,
 }
@@ -86,6 +91,8 @@ impl FrameReceiver {
     pub(super) fn new(stream: quinn::RecvStream, frame_max: usize) -> Self {
         Self {
             stream,
+            chunks: Box::new(array::from_fn(|_| Bytes::new())),
+            unread: 0..0,
             frames: Reassembly::default(),
             frame_max,
         }
@@ -103,23 +110,19 @@ impl FrameReceiver {
     /// [`LinkError::Lost`].
     pub async fn next(&mut self) -> Result<Option<Bytes>, LinkError> {
         loop {
-            if let Some(frame) = self.take()? {
+            if let Some(frame) = self.frames.next(self.frame_max)? {
                 return Ok(Some(frame));
             }
-            match self.stream.read_chunk(READ_BYTES, true).await? {
-                Some(chunk) => self.frames.push(chunk.bytes),
+            if let Some(at) = self.unread.next() {
+                self.frames.push(mem::take(&mut self.chunks[at]));
+                continue;
+            }
+            match self.stream.read_chunks(&mut *self.chunks).await? {
+                Some(count) => self.unread = 0..count,
                 None if self.frames.is_empty() => return Ok(None),
                 None => return Err(LinkError::Garbage("a frame that ends before its length".into())),
             }
         }
-    }
-
-    /// A further frame that has come already.
-    ///
-    /// # Errors
-    /// As [`next`](Self::next).
-    pub fn take(&mut self) -> Result<Option<Bytes>, LinkError> {
-        self.frames.next(self.frame_max)
     }
 }
 
