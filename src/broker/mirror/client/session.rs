@@ -5,7 +5,11 @@
 //! offsets that a full request would name, also after records were dropped. If the source's state is in doubt, the
 //! next request is a full one.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+    time::Duration,
+};
 
 use millrace_client::ResponseError;
 use millrace_net::kafka::messages::{
@@ -32,8 +36,11 @@ pub(in crate::mirror) struct FetchedPartition {
     pub partition: FetchPartition,
 }
 
+/// A topic's name at the source, and the index of a partition.
+pub(in crate::mirror) type SourceKey = (Arc<str>, i32);
+
 impl FetchedPartition {
-    fn key(&self) -> (Arc<str>, i32) {
+    pub(in crate::mirror) fn key(&self) -> SourceKey {
         (Arc::clone(&self.topic), self.partition.partition)
     }
 }
@@ -97,21 +104,30 @@ pub(in crate::mirror) struct SourceSession {
     /// A session names all its topics by their ids, or none.
     has_ids: bool,
     /// The partitions of the last request, also the unchanged ones.
-    known: BTreeMap<(Arc<str>, i32), Known>,
+    known: BTreeMap<SourceKey, Known>,
+    /// Further ones, which stay in the session unchanged until they [wake](Self::wake).
+    resting: BTreeMap<SourceKey, Known>,
+    /// The names of their topics, for responses that have only ids.
+    resting_names: BTreeMap<Uuid, Arc<str>>,
 }
 
 impl SourceSession {
-    /// The partitions and session fields of a request for `entries`.
+    /// The partitions and session fields of a request for `entries`, and for those that rest.
     pub(in crate::mirror) fn request(&mut self, entries: &[FetchedPartition]) -> FetchRequest {
         let is_replaced =
             |new: &FetchedPartition| (self.known.get(&new.key())).is_some_and(|old| old.entry.topic_id != new.topic_id);
-        if self.has_ids != have_ids(entries) || entries.iter().any(is_replaced) {
+        let has_ids = have_ids(entries) && (self.has_ids || self.resting.is_empty());
+        if self.has_ids != has_ids || entries.iter().any(is_replaced) {
             self.restart();
         }
-        self.has_ids = have_ids(entries);
+        self.has_ids = has_ids;
         let (mut before, mut changed) = (std::mem::take(&mut self.known), Vec::new());
         if self.epoch == INITIAL_EPOCH {
             before.clear();
+            for resting in self.resting.values_mut() {
+                resting.told = None;
+                changed.push(&resting.entry);
+            }
         }
         for entry in entries {
             let old = before.remove(&entry.key());
@@ -133,6 +149,52 @@ impl SourceSession {
             forgotten_topics_data: gone.into_iter().map(forget).collect(),
             ..request_for(changed)
         }
+    }
+
+    /// Whether the last request names its topics by their ids.
+    pub(in crate::mirror) fn has_ids(&self) -> bool {
+        self.has_ids
+    }
+
+    /// Keeps a partition of the last response in the session, though further requests do not list it. False if that
+    /// response has told more than its offsets.
+    pub(in crate::mirror) fn rest(&mut self, entry: &FetchedPartition) -> bool {
+        match self.known.entry(entry.key()) {
+            Entry::Occupied(known) if known.get().told.is_some() => {
+                self.resting.extend([known.remove_entry()]);
+                self.resting_names.insert(entry.topic_id, Arc::clone(&entry.topic));
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// Ends the rest of the partitions that a response names. They count as entries of its request.
+    pub(in crate::mirror) fn wake(&mut self, response: &FetchResponse) -> Vec<FetchedPartition> {
+        let mut woken = Vec::new();
+        for topic in &response.responses {
+            let name = match topic.topic_id.is_nil() {
+                true => Some(Arc::from(&*topic.topic)),
+                false => self.resting_names.get(&topic.topic_id).cloned(),
+            };
+            let Some(name) = name else { continue };
+            let keys = (topic.partitions.iter()).map(|data| (Arc::clone(&name), data.partition_index));
+            woken.extend(keys.filter_map(|key| self.resting.remove_entry(&key)));
+        }
+        self.list_again(woken)
+    }
+
+    /// As [`wake`](Self::wake), for all that rest.
+    pub(in crate::mirror) fn wake_all(&mut self) -> Vec<FetchedPartition> {
+        self.resting_names.clear();
+        let woken = Vec::from_iter(std::mem::take(&mut self.resting));
+        self.list_again(woken)
+    }
+
+    fn list_again(&mut self, woken: Vec<(SourceKey, Known)>) -> Vec<FetchedPartition> {
+        let entries = woken.iter().map(|(_, known)| known.entry.clone()).collect();
+        self.known.extend(woken);
+        entries
     }
 
     /// What a response says of each of the request's `entries`. `None` if it says nothing, which is no error.
@@ -270,6 +332,26 @@ mod tests {
             (1, 0, vec![4, 5])
         );
         assert_eq!(exchange(session, &[(0, 3)], response(&[])), (0, 1, vec![4]));
+    }
+
+    #[test]
+    fn a_resting_partition_stays_in_the_session_until_a_response_names_it() {
+        let (session, quiet) = (&mut open(), entries(&[(1, 5)]));
+        assert!(session.rest(&quiet[0]));
+        assert!(session.wake(&response(&[(0, 4)])).is_empty());
+        assert_eq!(exchange(session, &[(0, 3)], response(&[(0, 4)])), (1, 0, vec![4]));
+        assert!(session.wake(&response(&[(0, 4), (1, 6)])) == quiet);
+        assert_eq!(exchange(session, &[(0, 3)], response(&[])), (0, 1, vec![4]));
+    }
+
+    #[test]
+    fn a_new_session_has_the_resting_partitions_and_none_of_their_old_offsets() {
+        let (session, quiet) = (&mut open(), entries(&[(1, 5)]));
+        assert!(session.rest(&quiet[0]));
+        session.restart();
+        assert_eq!(exchange(session, &[(0, 3)], response(&[(0, 4)])), (2, 0, vec![4]));
+        assert!(session.wake_all() == quiet);
+        assert_eq!(exchange(session, &[(0, 3), (1, 5)], response(&[])), (0, 0, vec![4]));
     }
 
     #[test]

@@ -39,7 +39,7 @@ pub(in crate::mirror) struct Track {
     /// The source has been out of sight, so the last batch must be compared again. A source that was
     /// restored from a backup repeats its leader epochs with other records.
     pub is_doubted: bool,
-    /// A fetch of it is in flight, or its response is being written.
+    /// A fetch of it is in flight, it rests in the source's session, or its response is being written.
     pub is_busy: bool,
     /// Only a resync mends it.
     pub is_failed: bool,
@@ -86,6 +86,11 @@ impl Track {
     pub(in crate::mirror) fn is_due(&self, broker: i32, now_ms: i64) -> bool {
         let has_rested = (self.trouble.as_ref()).is_none_or(|(.., last_ms)| now_ms >= last_ms + RETRY_MS);
         self.leader == Some(broker) && !self.is_busy && !self.is_failed && has_rested && now_ms >= self.paused_until_ms
+    }
+
+    /// Whether fetches from that broker may go on without a look at the copy's log.
+    pub(in crate::mirror) fn goes_on_at(&self, broker: i32) -> bool {
+        self.leader == Some(broker) && !self.is_doubted && !self.is_failed
     }
 
     /// Delays the next comparison of a copy that could not be compared with its source.

@@ -4,7 +4,13 @@
 //! that the copy will end, and its records count only if the copy has got there. A lane appends to a partition only
 //! once all before is committed, so followers stay in sync however fast the source is.
 
-use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_lite::future;
 use millrace_client::{ResponseError, Route};
@@ -13,13 +19,14 @@ use millrace_engine::{
     LeaderEpoch, Offset, PartitionKey, host::Host, log::retention, pacer::Pacer, sync::concurrently,
 };
 use millrace_net::kafka::messages::{
-    FetchRequest,
+    FetchRequest, FetchResponse,
     fetch::{FetchPartition, PartitionData},
 };
 use uuid::Uuid;
 
 use super::{
     pieces::{self, Piece},
+    quiet::QuietPartitions,
     window::{self, Window},
 };
 use crate::{
@@ -123,10 +130,20 @@ pub(super) struct Fetched {
     is_continued: bool,
 }
 
+fn record_bytes(data: &PartitionData) -> u64 {
+    data.records.as_ref().map_or(0, |records| records.len() as u64)
+}
+
+fn has_records(response: &FetchResponse) -> bool {
+    let mut parts = response.responses.iter().flat_map(|topic| &topic.partitions);
+    parts.any(|data| record_bytes(data) > 0)
+}
+
 /// What a lane keeps from one round to the next.
 #[derive(Default)]
 struct Pipeline {
     session: SourceSession,
+    quiet: QuietPartitions<Asked>,
     window: Window,
     fetched: Vec<Fetched>,
     /// When the last response came, by the host's uptime, and for how long the source wants no fetch from then on.
@@ -186,6 +203,9 @@ impl<P: NodePlatform> Lane<P> {
         }
         for unwritten in pipeline.fetched {
             self.finish(&unwritten.asked, Ok(()));
+        }
+        for entry in pipeline.session.wake_all() {
+            self.finish(&pipeline.quiet.wake(&entry), Ok(()));
         }
         self.mirror.lanes.borrow_mut().remove(&self.broker);
         if let Some((source, request)) = source.ok().zip(pipeline.session.close()) {
@@ -273,27 +293,28 @@ impl<P: NodePlatform> Lane<P> {
         let mut earlier = std::mem::take(&mut pipeline.fetched);
         let ahead = Vec::from_iter(earlier.iter_mut().filter_map(|fetched| self.go_ahead(fetched)));
         let fetch = async {
-            let mut asked = self.prepare(link, source).await;
+            let all = || self.mirror.tracks.borrow().keys().copied().collect();
+            let mut asked = self.prepare(link, source, pipeline.quiet.awake(all)).await;
             asked.extend(ahead);
-            if asked.is_empty() {
+            if asked.is_empty() && pipeline.quiet.is_empty() {
                 context.sleep(TICK).await;
                 return None;
             }
             // The limit seldom changes, and so the session's idle partitions do not.
             let entries = Vec::from_iter(asked.iter().map(|asked| asked.entry(limit as i32)));
+            let (asked_ms, began) = (self.now_ms(), context.host.uptime());
             let request = FetchRequest {
-                max_wait_ms: FETCH_WAIT.as_millis() as i32,
+                max_wait_ms: pipeline.quiet.begin_fetch(began, FETCH_WAIT).as_millis() as i32,
                 min_bytes: 1,
                 max_bytes: pipeline.window.bytes(limit) as i32,
                 ..pipeline.session.request(&entries)
             };
-            let (asked_ms, began) = (self.now_ms(), context.host.uptime());
             let route = (self.route(millrace_client::Lane::Fetch), pipeline.throttle);
-            let response = source.send_fetch(route, session::have_ids(&entries), request).await;
+            let response = source.send_fetch(route, pipeline.session.has_ids(), request).await;
             Some((asked, entries, response, asked_ms, began..context.host.uptime()))
         };
         let (fetch, (proving, writing)) = future::zip(fetch, self.write(link, source, earlier)).await;
-        let Some((asked, entries, response, asked_ms, wait)) = fetch else {
+        let Some((mut asked, mut entries, response, asked_ms, wait)) = fetch else {
             return 0;
         };
         let (version, response) = match response {
@@ -301,16 +322,33 @@ impl<P: NodePlatform> Lane<P> {
             Err(error) => {
                 pipeline.session.restart();
                 pipeline.window = Window::default();
+                asked.extend(pipeline.session.wake_all().iter().map(|entry| pipeline.quiet.wake(entry)));
                 asked.iter().for_each(|asked| self.finish(asked, Err(error.clone())));
                 return 0;
             }
         };
         (pipeline.responded, pipeline.throttle) = (wait.end, session::throttle_of(&response));
-        let mut bytes = 0;
-        for (asked, part) in asked.into_iter().zip(pipeline.session.take(&entries, response)) {
+        let may_rest = has_records(&response) && pipeline.quiet.may_rest(context.host.uptime());
+        let woken = match may_rest {
+            true => pipeline.session.wake(&response),
+            false => pipeline.session.wake_all(),
+        };
+        asked.extend(woken.iter().map(|entry| pipeline.quiet.wake(entry)));
+        entries.extend(woken);
+        let (parts, mut bytes) = (pipeline.session.take(&entries, response), 0);
+        for ((asked, entry), part) in asked.into_iter().zip(&entries).zip(parts) {
+            // The track may have changed during the fetch, or during a rest.
+            let goes_on = self.update(&asked, |track| track.goes_on_at(self.broker)) == Some(true);
             match part {
+                Some(Ok(data)) if !goes_on => {
+                    bytes += record_bytes(&data);
+                    self.finish(&asked, Ok(()));
+                }
+                Some(Ok(data)) if may_rest && record_bytes(&data) == 0 && pipeline.session.rest(entry) => {
+                    pipeline.quiet.rest(entry, asked.key, asked);
+                }
                 Some(Ok(data)) => {
-                    bytes += data.records.as_ref().map_or(0, |records| records.len() as u64);
+                    bytes += record_bytes(&data);
                     let fetched = self.receive(link, asked, data, (asked_ms, version)).await;
                     pipeline.fetched.extend(fetched);
                 }
@@ -327,8 +365,7 @@ impl<P: NodePlatform> Lane<P> {
     fn go_ahead(&self, fetched: &mut Fetched) -> Option<Asked> {
         let end = fetched.pieces.last()?.end?;
         let source_epoch = self.update(&fetched.asked, |track| {
-            let goes_on = track.leader == Some(self.broker) && !track.is_doubted && !track.is_failed;
-            goes_on.then_some(track.source_epoch)
+            track.goes_on_at(self.broker).then_some(track.source_epoch)
         })??;
         let mut position = Position::new(end.offset, None);
         (position.last_epoch, fetched.is_continued) = (end.epoch, true);
@@ -441,11 +478,13 @@ impl<P: NodePlatform> Lane<P> {
         .await;
     }
 
-    /// The partitions of the next fetch, with their positions.
-    async fn prepare(&self, link: &Link, source: &Source) -> Vec<Asked> {
+    /// Those of these partitions that the next fetch lists, with their positions.
+    async fn prepare(&self, link: &Link, source: &Source, keys: &BTreeSet<PartitionKey>) -> Vec<Asked> {
         let (now_ms, mut due) = (self.now_ms(), Vec::new());
-        for (key, track) in self.mirror.tracks.borrow_mut().iter_mut() {
-            if track.is_due(self.broker, now_ms) {
+        for key in keys {
+            if let Some(track) = self.mirror.tracks.borrow_mut().get_mut(key)
+                && track.is_due(self.broker, now_ms)
+            {
                 track.is_busy = true;
                 let asked = Asked {
                     key: *key,

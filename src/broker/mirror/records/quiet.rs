@@ -1,0 +1,70 @@
+//! Leaves a lane's quiet partitions out of its rounds, so that a record costs the same beside many topics. Does no I/O.
+//!
+//! A partition that has got no records rests: it stays in the source's session, as if its fetch were still in flight.
+//! It wakes when a response names it. All wake when the first of their fetches would have ended.
+//!
+//! Invariant: no partition is both awake and resting.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use millrace_engine::PartitionKey;
+
+use crate::mirror::client::session::{FetchedPartition, SourceKey};
+
+pub(super) struct QuietPartitions<T> {
+    awake: BTreeSet<PartitionKey>,
+    resting: BTreeMap<SourceKey, (PartitionKey, T)>,
+    /// When all wake, by the host's uptime.
+    until: Duration,
+}
+
+impl<T> Default for QuietPartitions<T> {
+    fn default() -> Self {
+        Self {
+            awake: BTreeSet::new(),
+            resting: BTreeMap::new(),
+            until: Duration::ZERO,
+        }
+    }
+}
+
+impl<T> QuietPartitions<T> {
+    pub(super) fn is_empty(&self) -> bool {
+        self.resting.is_empty()
+    }
+
+    /// The partitions that a round must look at. `all` is called only while none rests.
+    pub(super) fn awake(&mut self, all: impl FnOnce() -> BTreeSet<PartitionKey>) -> &BTreeSet<PartitionKey> {
+        if self.is_empty() {
+            self.awake = all();
+        }
+        &self.awake
+    }
+
+    /// For how long a fetch that begins now may wait, at most `longest`.
+    pub(super) fn begin_fetch(&mut self, now: Duration, longest: Duration) -> Duration {
+        if self.is_empty() {
+            self.until = now + longest;
+        }
+        self.until.saturating_sub(now)
+    }
+
+    pub(super) fn may_rest(&self, now: Duration) -> bool {
+        now < self.until
+    }
+
+    pub(super) fn rest(&mut self, entry: &FetchedPartition, key: PartitionKey, asked: T) {
+        self.awake.remove(&key);
+        let before = self.resting.insert(entry.key(), (key, asked));
+        assert!(before.is_none(), "a resting partition is in no round");
+    }
+
+    pub(super) fn wake(&mut self, entry: &FetchedPartition) -> T {
+        let (key, asked) = self.resting.remove(&entry.key()).expect("it rests in the session too");
+        assert!(self.awake.insert(key), "it was not awake");
+        asked
+    }
+}
