@@ -6,7 +6,7 @@ if [ "${1:-}" = -h ] || [ "${1:-}" = --help ] || [ $# -gt 2 ]; then
 usage: scripts/release/package-deb.sh [FOLDER [PROGRAM]]
 
 Writes millrace_VERSION_ARCHITECTURE.deb into FOLDER, by default target/. Without PROGRAM it builds
-target/release/millrace first. millrace-bench goes along if it is in the folder of PROGRAM. Needs
+target/dist/millrace first. millrace-bench goes along if it is in the folder of PROGRAM. Needs
 dpkg-deb, which the Debian package dpkg has, and Cargo and Python for the libraries' licences.
 HELP
   exit
@@ -14,9 +14,8 @@ fi
 cd "$(dirname "$0")/../.."
 to="${1:-target}" program="${2:-}"
 if [ -z "$program" ]; then
-  # A plain release favours the time of a first build (docs/reference/performance.md#build-profiles).
-  RUSTFLAGS="-Copt-level=3 ${RUSTFLAGS:-}" CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1 cargo build --release --bin millrace
-  program=target/release/millrace
+  cargo build --profile dist --locked --bin millrace
+  program=${CARGO_TARGET_DIR:-target}/dist/millrace
 fi
 version=$("$program" --version | cut -d' ' -f2)
 architecture=$(dpkg --print-architecture)
