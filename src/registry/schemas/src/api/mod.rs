@@ -172,3 +172,40 @@ fn dispatch_of_subject(
         SubjectRoute::DeleteVersion(chosen) => delete::version(request, subject, chosen),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn decide(store: &Store, target: &str, text: &str, budget: Budget) -> Decision {
+        let body = json!({ "schema": text }).to_string();
+        let call = Call::parse("POST", target, body.into()).expect("a route");
+        call.decide_within(store, &Unrestricted, budget)
+    }
+
+    #[test]
+    fn a_schema_that_was_sent_before_is_not_parsed_again() {
+        const REGISTER: &str = "/subjects/orders/versions";
+        const TEXT: &str =
+            r#"{ "name": "Order", "type": "record", "fields": [{"name": "id", "type": "long", "b": 1, "a": 2}] }"#;
+        let mut store = Store::default();
+        for record in decide(&store, REGISTER, TEXT, Budget::new()).records {
+            store.apply(store.log_end(), &record).expect("its own record");
+        }
+        let without_steps = |target, text| {
+            let mut budget = Budget::new();
+            budget.spend(crate::limits::STEPS_MAX).expect("it has so many");
+            decide(&store, target, text, budget).response
+        };
+        assert_eq!(without_steps(REGISTER, TEXT).status, 422);
+        let known = decide(&store, REGISTER, TEXT, Budget::new()).response;
+        assert_eq!((known.status, without_steps(REGISTER, TEXT).body), (200, known.body));
+        assert_eq!(without_steps("/subjects/orders", TEXT).status, 200);
+        // These could be printed differently.
+        assert_eq!(without_steps(REGISTER, &TEXT.replace("long", "int")).status, 422);
+        assert_eq!(
+            without_steps("/subjects/orders/versions?normalize=true", TEXT).status,
+            422
+        );
+    }
+}

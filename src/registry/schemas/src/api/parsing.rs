@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use sha2::{Digest, Sha256};
+
 use super::error::Refusal;
 use crate::{
     formats::{Budget, FormatError, Parsed, Referenced, Strictness},
@@ -16,19 +18,41 @@ pub(super) fn parse(
     strictness: Strictness,
     budget: &mut Budget,
 ) -> Result<Parsed, Refusal> {
+    let referenced = referenced(store, context, schema)?;
+    Ok(Parsed::parse(
+        schema.format,
+        &schema.text,
+        &referenced,
+        strictness,
+        budget,
+    )?)
+}
+
+/// A digest of all that decides how a schema is printed.
+pub(super) fn digest(
+    store: &Store,
+    context: &Context,
+    schema: &Schema,
+    is_normalized: bool,
+) -> Result<[u8; 32], Refusal> {
+    let mut digest = Sha256::new_with_prefix([schema.format as u8, is_normalized.into()]);
+    let referenced = referenced(store, context, schema)?;
+    let texts = referenced.iter().flat_map(|one| [one.name, one.text]);
+    for text in texts.chain([schema.text.as_str()]) {
+        digest.update(text.len().to_le_bytes());
+        digest.update(text);
+    }
+    Ok(digest.finalize().into())
+}
+
+fn referenced<'a>(store: &'a Store, context: &Context, schema: &'a Schema) -> Result<Vec<Referenced<'a>>, Refusal> {
     let mut loader = Loader {
         store,
         is_loaded: HashMap::new(),
         loaded: Vec::new(),
     };
     loader.load(&schema.references, context)?;
-    Ok(Parsed::parse(
-        schema.format,
-        &schema.text,
-        &loader.loaded,
-        strictness,
-        budget,
-    )?)
+    Ok(loader.loaded)
 }
 
 /// An error names the version, unless the request has only run out of steps.

@@ -1,19 +1,21 @@
 //! A schema that a client has sent, and how it relates to the versions of a subject.
 
+use std::cell::OnceCell;
+
 use md5::{Digest, Md5};
 use serde::Deserialize;
 
 use super::{
     access::Operation,
     error::Refusal,
-    parsing::{parse, parse_stored},
+    parsing::{digest, parse, parse_stored},
     request::RegistryRequest,
     route::Chosen,
 };
 use crate::{
     formats::{Budget, Format, FormatError, Incompatibility, Parsed, Strictness},
     limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX, STEPS_MAX},
-    store::{Config, Layered, Metadata, NamedVersion, Reference, RuleSet, Schema, Subject, or_default},
+    store::{Config, Context, Layered, Metadata, NamedVersion, Reference, RuleSet, Schema, Subject, or_default},
 };
 
 /// The version that stands for the latest in a reference.
@@ -52,7 +54,9 @@ pub(super) struct Proposal {
     pub(super) config: Config,
     /// The printed text, with the metadata and rules of the request.
     pub(super) schema: Schema,
-    pub(super) parsed: Parsed,
+    context: Context,
+    /// A schema that the subject has already is not parsed.
+    parsed: OnceCell<Parsed>,
     is_normalized: bool,
     has_metadata: bool,
     has_rule_set: bool,
@@ -87,12 +91,28 @@ impl Proposal {
         }
         let config = request.store.config(subject);
         let is_normalized = request.query.normalize || config.normalize == Some(true);
-        let budget = &mut request.budget;
-        let parsed = parse(request.store, &subject.context, &schema, Strictness::Stored, budget)?;
-        schema.text = parsed.print(is_normalized, budget)?;
+        let context = subject.context.clone();
+        let sent = digest(request.store, &context, &schema, is_normalized)?;
+        let versions = || request.store.versions_of(subject).rev().map(|found| found.version);
+        let parsed = match versions().find(|version| version.sent_as.get() == Some(&sent)) {
+            Some(known) => {
+                schema.text.clone_from(&known.schema.text);
+                OnceCell::new()
+            }
+            None => {
+                let budget = &mut request.budget;
+                let parsed = parse(request.store, &context, &schema, Strictness::Stored, budget)?;
+                schema.text = parsed.print(is_normalized, budget)?;
+                if let Some(same) = versions().find(|version| version.schema.text == schema.text) {
+                    same.sent_as.get_or_init(|| sent);
+                }
+                parsed.into()
+            }
+        };
         Ok(Self {
             config,
             schema,
+            context,
             parsed,
             is_normalized,
             has_metadata: body.metadata.is_some(),
@@ -101,20 +121,27 @@ impl Proposal {
     }
 
     /// Checks the printed text, which is what later requests will parse.
-    pub(super) fn check_strictly(
-        &mut self,
-        request: &mut RegistryRequest<'_>,
-        subject: &Subject,
-    ) -> Result<(), Refusal> {
-        let context = &subject.context;
-        self.parsed = parse(
-            request.store,
-            context,
-            &self.schema,
-            Strictness::New,
-            &mut request.budget,
-        )?;
+    pub(super) fn check_strictly(&mut self, request: &mut RegistryRequest<'_>) -> Result<(), Refusal> {
+        self.parsed = self.parse(request, Strictness::New)?.into();
         Ok(())
+    }
+
+    fn parse(&self, request: &mut RegistryRequest<'_>, strictness: Strictness) -> Result<Parsed, Refusal> {
+        parse(
+            request.store,
+            &self.context,
+            &self.schema,
+            strictness,
+            &mut request.budget,
+        )
+    }
+
+    fn parsed(&self, request: &mut RegistryRequest<'_>) -> Result<&Parsed, Refusal> {
+        if let Some(parsed) = self.parsed.get() {
+            return Ok(parsed);
+        }
+        let parsed = self.parse(request, Strictness::Stored)?;
+        Ok(self.parsed.get_or_init(|| parsed))
     }
 
     /// The schema as a new version: with the metadata and rules of the `latest` one if the request has
@@ -165,7 +192,7 @@ impl Proposal {
         if identical.is_some() || versions.is_empty() {
             return Ok(identical.copied());
         }
-        let digest = md5_of(&self.parsed.print(true, &mut request.budget)?);
+        let digest = md5_of(&self.parsed(request)?.print(true, &mut request.budget)?);
         for found in versions {
             if normalized_digest(request, found)? == Some(digest) {
                 let stored = parse_stored(request.store, found, &mut request.budget)?;
@@ -196,20 +223,20 @@ impl Proposal {
             _ if level.is_transitive() => usize::MAX,
             _ => usize::from(level.is_backward() || level.is_forward()),
         };
-        let mut reasons = Vec::new();
+        let (parsed, mut reasons) = (self.parsed(request)?, Vec::new());
         for found in compared.take(compared_count) {
             let budget = &mut request.budget;
             let old = parse_stored(request.store, found, budget)?;
             let number = found.name.number;
             if level.is_backward() {
                 let explain = |reason| format!("The new schema cannot read data of version {number}: {reason}.");
-                reasons.extend(self.parsed.breaks_reading(&old, budget)?.into_iter().map(explain));
+                reasons.extend(parsed.breaks_reading(&old, budget)?.into_iter().map(explain));
             }
             if level.is_forward() {
                 let explain = |Incompatibility { cause, .. }| {
                     format!("Version {number} cannot read data of the new schema: {cause}; keep that as it is there.")
                 };
-                reasons.extend(old.breaks_reading(&self.parsed, budget)?.into_iter().map(explain));
+                reasons.extend(old.breaks_reading(parsed, budget)?.into_iter().map(explain));
             }
             if !reasons.is_empty() {
                 break;

@@ -48,7 +48,7 @@ pub(super) fn register(request: &mut RegistryRequest<'_>, subject: &Subject) -> 
     if given_number.is_some_and(|number| number != next.number) {
         return Err(Refusal::NotNextVersion { next });
     }
-    proposal.check_strictly(request, &subject)?;
+    proposal.check_strictly(request)?;
     let earlier = request.newest_first(&subject, false);
     let reasons = proposal.incompatibilities(request, &schema, earlier)?;
     if !reasons.is_empty() {
@@ -235,7 +235,7 @@ fn reasons_against<'a>(
 ) -> Result<Vec<String>, Refusal> {
     let body: Body = request.parse_body()?;
     let mut proposal = Proposal::new(request, subject, &body)?;
-    proposal.check_strictly(request, subject)?;
+    proposal.check_strictly(request)?;
     let completed = proposal.completed(request.newest_first(subject, false).next());
     proposal.incompatibilities(request, &completed, earlier.into_iter())
 }

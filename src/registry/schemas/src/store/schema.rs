@@ -89,6 +89,8 @@ pub(crate) struct Version {
     pub(crate) is_deleted: bool,
     /// Caches the MD5 of the normalized text, which is `None` if the text cannot be parsed.
     pub(crate) normalized_digest: OnceLock<Option<[u8; 16]>>,
+    /// The digest of a request's schema that was printed as this text. Each client sends its schema when it starts.
+    pub(crate) sent_as: OnceLock<[u8; 32]>,
 }
 
 impl Version {
@@ -99,6 +101,7 @@ impl Version {
             schema: Arc::new(schema),
             is_deleted: false,
             normalized_digest: OnceLock::new(),
+            sent_as: OnceLock::new(),
         }
     }
 
