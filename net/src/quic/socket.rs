@@ -46,7 +46,7 @@ impl Inner {
     }
 
     /// Sends a transmit after those in the outbox, or adds it to them.
-    fn take(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+    fn submit(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let add = || self.outbox.borrow_mut().add(transmit, self.offloaded());
         if add() {
             return Ok(());
@@ -84,7 +84,9 @@ impl Inner {
         };
         self.segment_bytes.set(segment_bytes);
         // If a later part finds no room, all of them are repeated, and the peer drops the duplicates.
-        let mut parts = transmit.contents.chunks(datagrams_per_send(segment_bytes) * segment_bytes);
+        let mut parts = transmit
+            .contents
+            .chunks(datagrams_per_send(segment_bytes) * segment_bytes);
         parts.try_for_each(|contents| {
             self.state
                 .try_send((&self.socket).into(), &Transmit { contents, ..*transmit })
@@ -117,7 +119,10 @@ impl Socket {
         std::future::poll_fn(|cx| {
             let progress = self.fill_outbox(task.as_mut(), cx);
             while self.0.empty_outbox().is_err() {
-                if Pin::new(retry.get_or_insert_with(|| sleep(SEND_RETRY))).poll(cx).is_pending() {
+                if Pin::new(retry.get_or_insert_with(|| sleep(SEND_RETRY)))
+                    .poll(cx)
+                    .is_pending()
+                {
                     return progress;
                 }
                 retry = None;
@@ -155,7 +160,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
-        let result = self.0.take(transmit);
+        let result = self.0.submit(transmit);
         self.0.blocked.set(result.is_err());
         result
     }

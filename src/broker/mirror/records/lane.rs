@@ -322,7 +322,13 @@ impl<P: NodePlatform> Lane<P> {
             Err(error) => {
                 pipeline.session.restart();
                 pipeline.window = Window::default();
-                asked.extend(pipeline.session.wake_all().iter().map(|entry| pipeline.quiet.wake(entry)));
+                asked.extend(
+                    pipeline
+                        .session
+                        .wake_all()
+                        .iter()
+                        .map(|entry| pipeline.quiet.wake(entry)),
+                );
                 asked.iter().for_each(|asked| self.finish(asked, Err(error.clone())));
                 return 0;
             }
