@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures_lite::future;
 use millrace_client::{ResponseError, Route};
 use millrace_cluster::{controller::leadership, metadata::rows};
@@ -130,13 +131,17 @@ pub(super) struct Fetched {
     is_continued: bool,
 }
 
-fn record_bytes(data: &PartitionData) -> u64 {
-    data.records.as_ref().map_or(0, |records| records.len() as u64)
+fn record_bytes(response: &FetchResponse) -> u64 {
+    let parts = response.responses.iter().flat_map(|topic| &topic.partitions);
+    parts
+        .flat_map(|data| &data.records)
+        .map(|records| records.len() as u64)
+        .sum()
 }
 
-fn has_records(response: &FetchResponse) -> bool {
-    let mut parts = response.responses.iter().flat_map(|topic| &topic.partitions);
-    parts.any(|data| record_bytes(data) > 0)
+/// A part without records is not enough: the response may have had no room for them.
+fn is_at_end(entry: &FetchedPartition, data: &PartitionData) -> bool {
+    data.high_watermark == entry.partition.fetch_offset && data.records.as_ref().is_none_or(Bytes::is_empty)
 }
 
 /// What a lane keeps from one round to the next.
@@ -149,6 +154,20 @@ struct Pipeline {
     /// When the last response came, by the host's uptime, and for how long the source wants no fetch from then on.
     responded: Duration,
     throttle: Duration,
+    pacer: Pacer,
+}
+
+impl Pipeline {
+    /// The time until the source and the mirror's rate allow the next fetch, if they do not now.
+    fn pause(&self, link: &Link, now: Duration) -> Option<Duration> {
+        let throttle = Some((self.responded + self.throttle).saturating_sub(now)).filter(|time| !time.is_zero());
+        throttle.or_else(|| self.pacer.wait(now, link.spec.bytes_per_second?))
+    }
+
+    fn wake_all(&mut self) -> Vec<Asked> {
+        let woken = self.session.wake_all();
+        woken.iter().map(|entry| self.quiet.wake(entry)).collect()
+    }
 }
 
 /// A lane's appends since it last waited for a commit.
@@ -176,7 +195,7 @@ impl<P: NodePlatform> Lane<P> {
             for track in self.mirror.tracks.borrow_mut().values_mut() {
                 track.is_doubted |= track.leader == Some(self.broker);
             }
-            let pacer = Pacer::new(&source.rate, &context.host, TICK);
+            pipeline.pacer = Pacer::new(&source.rate, &context.host, TICK);
             while let Some(link) = self.mirrors.link_of(&self.mirror)
                 && link.phase == Phase::Copying
                 && source.serves(&link.spec)
@@ -184,28 +203,21 @@ impl<P: NodePlatform> Lane<P> {
                 && has_tracks()
                 && !context.is_stop_wanted()
             {
-                let (rate, now) = (link.spec.bytes_per_second, context.host.uptime());
-                let throttle =
-                    Some((pipeline.responded + pipeline.throttle).saturating_sub(now)).filter(|time| !time.is_zero());
-                if let Some(wait) = throttle.or_else(|| pacer.wait(now, rate?)) {
+                if let Some(wait) = pipeline.pause(&link, context.host.uptime()) {
                     match std::mem::take(&mut pipeline.fetched) {
                         fetched if fetched.is_empty() => context.sleep(wait.min(FETCH_WAIT)).await,
                         fetched => _ = self.write(&link, source, fetched).await,
                     }
                     continue;
                 }
-                let bytes = self.round(&link, source, &mut pipeline).await;
-                self.mirror.fetched_bytes.set(self.mirror.fetched_bytes.get() + bytes);
-                if let Some(rate) = rate {
-                    pacer.charge(context.host.uptime(), bytes, rate);
-                }
+                self.round(&link, source, &mut pipeline).await;
             }
         }
         for unwritten in pipeline.fetched {
             self.finish(&unwritten.asked, Ok(()));
         }
-        for entry in pipeline.session.wake_all() {
-            self.finish(&pipeline.quiet.wake(&entry), Ok(()));
+        for resting in pipeline.wake_all() {
+            self.finish(&resting, Ok(()));
         }
         self.mirror.lanes.borrow_mut().remove(&self.broker);
         if let Some((source, request)) = source.ok().zip(pipeline.session.close()) {
@@ -287,8 +299,8 @@ impl<P: NodePlatform> Lane<P> {
         }
     }
 
-    /// Writes the previous response, and fetches meanwhile. Returns the bytes of the new response's records.
-    async fn round(&self, link: &Link, source: &Source, pipeline: &mut Pipeline) -> u64 {
+    /// Writes the previous response, and fetches meanwhile.
+    async fn round(&self, link: &Link, source: &Source, pipeline: &mut Pipeline) {
         let (context, limit) = (&self.mirrors.context, self.response_bytes_max(link));
         let mut earlier = std::mem::take(&mut pipeline.fetched);
         let ahead = Vec::from_iter(earlier.iter_mut().filter_map(|fetched| self.go_ahead(fetched)));
@@ -314,57 +326,65 @@ impl<P: NodePlatform> Lane<P> {
             Some((asked, entries, response, asked_ms, began..context.host.uptime()))
         };
         let (fetch, (proving, writing)) = future::zip(fetch, self.write(link, source, earlier)).await;
-        let Some((mut asked, mut entries, response, asked_ms, wait)) = fetch else {
-            return 0;
+        let Some((mut asked, entries, response, asked_ms, wait)) = fetch else {
+            return;
         };
         let (version, response) = match response {
             Ok(response) => response,
             Err(error) => {
                 pipeline.session.restart();
                 pipeline.window = Window::default();
-                asked.extend(
-                    pipeline
-                        .session
-                        .wake_all()
-                        .iter()
-                        .map(|entry| pipeline.quiet.wake(entry)),
-                );
-                asked.iter().for_each(|asked| self.finish(asked, Err(error.clone())));
-                return 0;
+                asked.extend(pipeline.wake_all());
+                return asked.iter().for_each(|asked| self.finish(asked, Err(error.clone())));
             }
         };
         (pipeline.responded, pipeline.throttle) = (wait.end, session::throttle_of(&response));
-        let may_rest = has_records(&response) && pipeline.quiet.may_rest(context.host.uptime());
+        let bytes = record_bytes(&response);
+        self.mirror.fetched_bytes.update(|sum| sum + bytes);
+        if let Some(rate) = link.spec.bytes_per_second {
+            pipeline.pacer.charge(context.host.uptime(), bytes, rate);
+        }
+        self.receive_all(link, pipeline, (asked, entries), response, (asked_ms, version))
+            .await;
+        let waited = wait.end - wait.start + proving;
+        (pipeline.window).note(bytes, waited, (writing, self.piece_bytes() as u64));
+    }
+
+    /// Takes a response for the partitions of its fetch, and for those that it wakes.
+    async fn receive_all(
+        &self,
+        link: &Link,
+        pipeline: &mut Pipeline,
+        (mut asked, mut entries): (Vec<Asked>, Vec<FetchedPartition>),
+        response: FetchResponse,
+        (asked_ms, version): (i64, i16),
+    ) {
+        let now = self.mirrors.context.host.uptime();
+        // During a pause a resting partition would show a lag, and could not move to another lane.
+        let may_rest =
+            record_bytes(&response) > 0 && pipeline.quiet.may_rest(now) && pipeline.pause(link, now).is_none();
         let woken = match may_rest {
             true => pipeline.session.wake(&response),
             false => pipeline.session.wake_all(),
         };
         asked.extend(woken.iter().map(|entry| pipeline.quiet.wake(entry)));
         entries.extend(woken);
-        let (parts, mut bytes) = (pipeline.session.take(&entries, response), 0);
+        let parts = pipeline.session.take(&entries, response);
         for ((asked, entry), part) in asked.into_iter().zip(&entries).zip(parts) {
             // The track may have changed during the fetch, or during a rest.
             let goes_on = self.update(&asked, |track| track.goes_on_at(self.broker)) == Some(true);
             match part {
-                Some(Ok(data)) if !goes_on => {
-                    bytes += record_bytes(&data);
-                    self.finish(&asked, Ok(()));
-                }
-                Some(Ok(data)) if may_rest && record_bytes(&data) == 0 && pipeline.session.rest(entry) => {
+                Some(Ok(data)) if goes_on && may_rest && is_at_end(entry, &data) && pipeline.session.rest(entry) => {
                     pipeline.quiet.rest(entry, asked.key, asked);
                 }
-                Some(Ok(data)) => {
-                    bytes += record_bytes(&data);
+                Some(Ok(data)) if goes_on => {
                     let fetched = self.receive(link, asked, data, (asked_ms, version)).await;
                     pipeline.fetched.extend(fetched);
                 }
                 Some(Err(error)) => self.finish(&asked, Err(error)),
-                None => self.finish(&asked, Ok(())),
+                Some(Ok(_)) | None => self.finish(&asked, Ok(())),
             }
         }
-        let waited = wait.end - wait.start + proving;
-        (pipeline.window).note(bytes, waited, (writing, self.piece_bytes() as u64));
-        bytes
     }
 
     /// The partition in the fetch that runs while its records are written, unless it needs [`Self::prepare`].

@@ -1,6 +1,6 @@
 //! Leaves a lane's quiet partitions out of its rounds, so that a record costs the same beside many topics. Does no I/O.
 //!
-//! A partition that has got no records rests: it stays in the source's session, as if its fetch were still in flight.
+//! A partition that has all records rests: it stays in the source's session, as if its fetch were still in flight.
 //! It wakes when a response names it. All wake when the first of their fetches would have ended.
 //!
 //! Invariant: no partition is both awake and resting.
