@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 use super::error::Refusal;
 use crate::{
     formats::{Budget, FormatError, Parsed, Referenced, Strictness},
-    limits::REFERENCES_MAX,
+    limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX},
     store::{Context, NamedVersion, Reference, Schema, Store},
 };
 
@@ -28,21 +28,25 @@ pub(super) fn parse(
     )?)
 }
 
-/// A digest of all that decides how a schema is printed.
+/// A digest of all that decides how a schema is printed. `None` if those texts are too long to hash at each request.
 pub(super) fn digest(
     store: &Store,
     context: &Context,
     schema: &Schema,
     is_normalized: bool,
-) -> Result<[u8; 32], Refusal> {
+) -> Result<Option<[u8; 32]>, Refusal> {
     let mut digest = Sha256::new_with_prefix([schema.format as u8, is_normalized.into()]);
     let referenced = referenced(store, context, schema)?;
     let texts = referenced.iter().flat_map(|one| [one.name, one.text]);
-    for text in texts.chain([schema.text.as_str()]) {
+    let texts = texts.chain([schema.text.as_str()]);
+    if texts.clone().map(str::len).sum::<usize>() > SCHEMA_BYTES_MAX {
+        return Ok(None);
+    }
+    for text in texts {
         digest.update(text.len().to_le_bytes());
         digest.update(text);
     }
-    Ok(digest.finalize().into())
+    Ok(Some(digest.finalize().into()))
 }
 
 fn referenced<'a>(store: &'a Store, context: &Context, schema: &'a Schema) -> Result<Vec<Referenced<'a>>, Refusal> {

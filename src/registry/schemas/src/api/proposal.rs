@@ -94,7 +94,7 @@ impl Proposal {
         let context = subject.context.clone();
         let sent = digest(request.store, &context, &schema, is_normalized)?;
         let versions = || request.store.versions_of(subject).rev().map(|found| found.version);
-        let parsed = match versions().find(|version| version.sent_as.get() == Some(&sent)) {
+        let parsed = match sent.and_then(|sent| versions().find(|version| version.sent_as.get() == Some(&sent))) {
             Some(known) => {
                 schema.text.clone_from(&known.schema.text);
                 OnceCell::new()
@@ -103,7 +103,7 @@ impl Proposal {
                 let budget = &mut request.budget;
                 let parsed = parse(request.store, &context, &schema, Strictness::Stored, budget)?;
                 schema.text = parsed.print(is_normalized, budget)?;
-                if let Some(same) = versions().find(|version| version.schema.text == schema.text) {
+                if let Some((same, sent)) = versions().find(|version| version.schema.text == schema.text).zip(sent) {
                     same.sent_as.get_or_init(|| sent);
                 }
                 parsed.into()
