@@ -6,7 +6,7 @@ if [ "${1:-}" = -h ] || [ "${1:-}" = --help ] || [ $# -gt 2 ]; then
 usage: scripts/release/package-deb.sh [FOLDER [PROGRAM]]
 
 Writes millrace_VERSION_ARCHITECTURE.deb into FOLDER, by default target/. Without PROGRAM it builds
-target/dist/millrace first. millrace-bench goes along if it is in the folder of PROGRAM. Needs
+target/shipped/millrace first. millrace-bench goes along if it is in the folder of PROGRAM. Needs
 dpkg-deb, which the Debian package dpkg has, and Cargo and Python for the libraries' licences.
 HELP
   exit
@@ -14,8 +14,8 @@ fi
 cd "$(dirname "$0")/../.."
 to="${1:-target}" program="${2:-}"
 if [ -z "$program" ]; then
-  cargo build --profile dist --locked --bin millrace
-  program=${CARGO_TARGET_DIR:-target}/dist/millrace
+  cargo build --profile shipped --locked --bin millrace
+  program=${CARGO_TARGET_DIR:-target}/shipped/millrace
 fi
 version=$("$program" --version | cut -d' ' -f2)
 architecture=$(dpkg --print-architecture)

@@ -22,12 +22,12 @@ PROFDATA="$(rustc --print sysroot)/lib/rustlib/$HOST/bin/llvm-profdata"
 
 build() { # RUSTFLAGS
   # With --target they do not count for build scripts and procedural macros.
-  RUSTFLAGS="$1" CARGO_TARGET_DIR="$DIR/target" cargo build --profile dist --locked --target "$HOST" --bin millrace >&2
+  RUSTFLAGS="$1" CARGO_TARGET_DIR="$DIR/target" cargo build --profile shipped --locked --target "$HOST" --bin millrace >&2
 }
 
 # A run that is invalid because the load came late is as good for a profile, but one that failed is not.
 train() { # OPTIONS OF COMPARE…
-  "$DIR/millrace-bench" compare --millrace "$DIR/target/$HOST/dist/millrace" --dir "$DIR/training" \
+  "$DIR/millrace-bench" compare --millrace "$DIR/target/$HOST/shipped/millrace" --dir "$DIR/training" \
     --file bench/workloads/training.toml --no-kafka --cold --brief-floor --memory 256MiB \
     --rounds 1 --warm-up 0 --seconds 3 --variant Millrace "$@" >&2
   if compgen -G "$DIR/training/runs/*.failed" >/dev/null; then
@@ -46,7 +46,7 @@ MILLRACE_CORES=4 train
 MILLRACE_CORES=1 train --nodes 3 --only lone --only end-to-end --only full-16k --only full-128k
 
 "$PROFDATA" merge -o "$DIR/profile" "$DIR/profiles"
-CARGO_PROFILE_DIST_LTO=fat build "-Cprofile-use=$DIR/profile"
-mv "$DIR/target/$HOST/dist/millrace" "$DIR/millrace"
+CARGO_PROFILE_SHIPPED_LTO=fat build "-Cprofile-use=$DIR/profile"
+mv "$DIR/target/$HOST/shipped/millrace" "$DIR/millrace"
 rm -rf "$DIR/target" "$DIR/profiles" "$DIR/training"
 echo "$DIR/millrace"
