@@ -32,8 +32,10 @@ pub(crate) fn client_config(trusted: &Path) -> Outcome<Arc<ClientConfig>> {
     Ok(Arc::new(config))
 }
 
+pub(crate) type Stream = StreamOwned<ClientConnection, TcpStream>;
+
 /// Encrypts a connection to a target.
-pub(crate) fn encrypt(stream: TcpStream, trusted: &Path) -> Outcome<StreamOwned<ClientConnection, TcpStream>> {
+pub(crate) fn encrypt(stream: TcpStream, trusted: &Path) -> Outcome<Stream> {
     let session = ClientConnection::new(client_config(trusted)?, HOST.try_into()?)?;
     Ok(StreamOwned::new(session, stream))
 }

@@ -1,7 +1,9 @@
 //! Rows of many topics, of starts, and of three nodes.
 
 use std::{
-    fs, slice, thread,
+    fs,
+    process::Stdio,
+    slice, thread,
     time::{Duration, Instant},
 };
 
@@ -14,14 +16,15 @@ use millrace_net::kafka::messages::{
 
 use super::{
     requests::{
-        Appender, LATEST, check, eventually, lone_record, metadata, wait_for_offsets, wait_until_served, write,
-        write_megabytes,
+        Appender, LATEST, check, eventually, lone_record, metadata, metadata_request, wait_for_offsets,
+        wait_until_served, write, write_megabytes,
     },
-    site::Site,
+    site::{Side, Site},
 };
 use crate::{
     Outcome,
     features::{client::create_topics, ms},
+    machine::host,
     report::median,
 };
 
@@ -86,6 +89,25 @@ pub(super) fn add_topics(site: &mut Site, beside: u32) -> Outcome<()> {
     site.start(1, &[])?;
     create_and_wait(site, beside)?;
     site.time(|site| (0..20).try_for_each(|_| create_and_wait(site, 1)))
+}
+
+pub(super) fn describe_one(site: &mut Site, beside: u32) -> Outcome<()> {
+    site.start(1, &[])?;
+    create_and_wait(site, beside)?;
+    let (topic, mut stream) = (site.topic(1, 1, &[])?, wire::connect(&site.address)?);
+    let request = metadata_request(&[topic]);
+    site.time(|_| (0..5_000).try_for_each(|_| check("topics", wire::call(&mut stream, 9, &request)?.topics.len(), 1)))
+}
+
+pub(super) fn list_topics(site: &mut Site, topics: u32) -> Outcome<()> {
+    site.start(1, &[])?;
+    create_and_wait(site, topics)?;
+    let mut command = match site.side {
+        Side::Peer => site.kcat(&["-L"]),
+        _ => site.millrace(&["topic", "list"]),
+    };
+    command.stdout(Stdio::null());
+    site.time_with_programs(|_| (0..10).try_for_each(|_| host::run(&mut command)))
 }
 
 pub(super) fn start(site: &mut Site, partitions: u32) -> Outcome<()> {

@@ -4,8 +4,10 @@ use std::{
     fs::{self, File},
     path::PathBuf,
     process::{Command, Stdio},
+    time::{SystemTime, UNIX_EPOCH},
 };
 
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use bytestring::ByteString;
 use millrace_client::requests::wire;
@@ -14,6 +16,8 @@ use millrace_net::kafka::messages::{
     SaslHandshakeRequest,
     alter_user_scram_credentials::{ScramCredentialDeletion, ScramCredentialUpsertion},
 };
+use rcgen::{KeyPair, PKCS_ED25519, SigningKey};
+use serde_json::json;
 
 use super::{
     requests::{check, eventually},
@@ -50,11 +54,46 @@ pub(super) fn plain(site: &mut Site, count: u32) -> Outcome<()> {
         host::run(site.millrace(&["user", "add", USER]).stdin(File::open(password)?))?;
         site.restart(&["security.protocol=SASL_PLAINTEXT", "sasl.plain.without.tls=true"])?;
     }
+    log_in(site, count, "PLAIN", format!("\0{USER}\0{PASSWORD}"))
+}
+
+pub(super) fn oauth(site: &mut Site, count: u32) -> Outcome<()> {
+    let key = KeyPair::generate_for(&PKCS_ED25519)?;
+    let public = URL_SAFE_NO_PAD.encode(key.public_key_raw());
+    let keys = json!({ "keys": [{ "kty": "OKP", "crv": "Ed25519", "kid": "bench", "x": public }] });
+    let path = site.file("keys.json")?;
+    fs::write(&path, keys.to_string())?;
+    let settings = [
+        "security.protocol=SASL_PLAINTEXT",
+        "sasl.plain.without.tls=true",
+        "sasl.enabled.mechanisms=OAUTHBEARER",
+        "sasl.oauthbearer.expected.audience=bench",
+        "sasl.oauthbearer.expected.issuer=bench",
+        &format!("sasl.oauthbearer.jwks.endpoint.url=file:{}", path.display()),
+    ];
+    site.start(1, &settings)?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs();
+    let claims = json!({ "sub": USER, "aud": "bench", "iss": "bench", "iat": now, "exp": now + 3_600 });
+    let parts = [json!({ "alg": "EdDSA", "kid": "bench" }), claims];
+    let signed = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+    let signature = URL_SAFE_NO_PAD.encode(key.sign(signed.as_bytes())?);
+    log_in(
+        site,
+        count,
+        "OAUTHBEARER",
+        format!("n,,\x01auth=Bearer {signed}.{signature}\x01\x01"),
+    )?;
+    site.discard_brokers();
+    Ok(())
+}
+
+/// Times logins that take one message, each on a new connection.
+fn log_in(site: &mut Site, count: u32, mechanism: &str, message: String) -> Outcome<()> {
     let handshake = SaslHandshakeRequest {
-        mechanism: "PLAIN".into(),
+        mechanism: mechanism.into(),
     };
     let login = SaslAuthenticateRequest {
-        auth_bytes: format!("\0{USER}\0{PASSWORD}").into(),
+        auth_bytes: message.into(),
     };
     site.time(|site| {
         (0..count).try_for_each(|_| {
@@ -64,10 +103,12 @@ pub(super) fn plain(site: &mut Site, count: u32) -> Outcome<()> {
                 wire::call(&mut stream, 1, &handshake)?.error_code,
                 0,
             )?;
+            // OAUTHBEARER refuses a token by a message, and not by the error code.
+            let response = wire::call(&mut stream, 1, &login)?;
             check(
-                "the error of a login",
-                wire::call(&mut stream, 1, &login)?.error_code,
-                0,
+                "the response to a login",
+                (response.error_code, &*response.auth_bytes),
+                (0, &[]),
             )
         })
     })

@@ -5,13 +5,16 @@
 //! fails unless all of the work was done. The same function runs for this build, the baseline and the peer.
 
 mod cluster;
+mod connections;
 mod copies;
+mod groups;
 mod logins;
 mod records;
 mod registry;
 mod requests;
 mod results;
 mod rows;
+mod rules;
 mod site;
 mod streams;
 

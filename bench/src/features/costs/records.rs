@@ -3,20 +3,106 @@
 use std::{
     fs::{self, File},
     io::{BufWriter, Write},
+    process::Command,
 };
 
+use bytestring::ByteString;
 use millrace_client::{
     Config, Consumer, ConsumerConfig, Transport,
     consumer::{Seek, TopicPartition},
+    requests::wire,
 };
+use serde_json::Value;
 
 use super::{
-    requests::{Appender, Fetcher, LATEST, batch, check, lone_record, offsets, wait_until_served, write},
+    requests::{
+        Appender, Fetcher, LATEST, batch, check, lone_record, offsets, wait_until_served, write, write_megabytes,
+    },
     site::{Side, Site},
 };
-use crate::{Outcome, features::client::PATIENCE, machine::host};
+use crate::{
+    Outcome,
+    features::client::{PATIENCE, RECORD},
+    machine::host,
+    metrics,
+};
+
+/// Fills a broker's memory with other batches, both that of appends and that of reads.
+fn displace_from_memory(site: &mut Site) -> Outcome<()> {
+    let topic = site.topic(1, 1, &[])?;
+    let megabytes = u32::try_from(site.options.builds.memory.0 / 2_000_000)?;
+    let records = write_megabytes(&site.address, &topic, megabytes)?;
+    Fetcher::new(&site.address, &topic)?.read_to(records)
+}
+
+/// Times a read of all that `fill` has written to each partition, which returns the number of records.
+fn read_backlog(site: &mut Site, partitions: u32, fill: impl Fn(&str, &ByteString) -> Outcome<i64>) -> Outcome<()> {
+    site.start(1, &[])?;
+    let topic = site.topic(partitions, 1, &[])?;
+    let records = fill(&site.address, &topic)?;
+    // Kafka reads from the page cache either way.
+    if !site.is_kafka() {
+        displace_from_memory(site)?;
+    }
+    site.time(|site| Fetcher::on(wire::connect(&site.address)?, &topic, partitions).read_to(records))
+}
 
 pub(super) fn backlog(site: &mut Site, batches: u32) -> Outcome<()> {
+    read_backlog(site, 1, |address, topic| {
+        write(address, topic, &lone_record(), batches).map(|()| batches.into())
+    })
+}
+
+pub(super) fn mixed_backlog(site: &mut Site, megabytes: u32) -> Outcome<()> {
+    read_backlog(site, 1, |address, topic| {
+        let lone = megabytes * 200;
+        write(address, topic, &batch([[b'x'; RECORD]]), lone)?;
+        Ok(i64::from(lone) + write_megabytes(address, topic, megabytes - megabytes / 5)?)
+    })
+}
+
+pub(super) fn wide_backlog(site: &mut Site, partitions: u32) -> Outcome<()> {
+    const BATCHES: u32 = 12;
+    const RECORDS: usize = 16;
+    read_backlog(site, partitions, |address, topic| {
+        write(address, topic, &batch([[b'x'; RECORD]; RECORDS]), BATCHES)?;
+        Ok(i64::from(BATCHES) * RECORDS as i64)
+    })
+}
+
+pub(super) fn wide_produce(site: &mut Site, partitions: u32) -> Outcome<()> {
+    site.start(1, &[])?;
+    let topic = site.topic(partitions, 1, &[])?;
+    site.time(|site| write(&site.address, &topic, &lone_record(), 100))
+}
+
+pub(super) fn search(site: &mut Site, megabytes: u32) -> Outcome<()> {
+    const WANTED: &str = "needle";
+    site.start(1, &[])?;
+    let topic = site.topic(1, 1, &[])?;
+    write_megabytes(&site.address, &topic, megabytes)?;
+    write(&site.address, &topic, &batch([WANTED]), 1)?;
+    if site.side == Side::Peer {
+        let pipe = r#"kcat -q -b "$1" -t "$2" -C -e -X fetch.wait.max.ms=10 | grep -q "$3""#;
+        let mut command = Command::new("sh");
+        command.args(["-c", pipe, "sh", &site.address, &topic, WANTED]);
+        return site.time_with_programs(|_| host::run(&mut command));
+    }
+    let console = metrics::address_of_first_node(&site.folder.join("nodes"))?;
+    site.time(|_| {
+        let mut from = String::new();
+        loop {
+            let url = format!("http://{console}/console/search?topic={topic}&text={WANTED}{from}");
+            let step: Value = serde_json::from_str(&ureq::get(url).call()?.body_mut().read_to_string()?)?;
+            match step["cursor"].as_str() {
+                Some(cursor) if step["state"] == "running" => from = format!("&cursor={cursor}"),
+                _ => return check("matches", step["progress"]["matches"].as_u64(), Some(1)),
+            }
+        }
+    })
+}
+
+pub(super) fn backlog_after_start(site: &mut Site, batches: u32) -> Outcome<()> {
     site.start(1, &[])?;
     let topic = site.topic(1, 1, &[])?;
     write(&site.address, &topic, &lone_record(), batches)?;

@@ -3,7 +3,7 @@
 
 use std::{
     fmt::Debug,
-    io::Write,
+    io::{Read, Write},
     net::TcpStream,
     thread,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
@@ -140,36 +140,49 @@ pub(super) fn write_megabytes(address: &str, topic: &ByteString, megabytes: u32)
     Ok(records.into())
 }
 
-/// Fetches the first partition of a topic, 1 MiB at a time, as clients do by default.
-pub(super) struct Fetcher {
-    stream: TcpStream,
+/// Fetches the first partitions of a topic, 1 MiB of each at a time, as clients do by default.
+pub(super) struct Fetcher<S = TcpStream> {
+    stream: S,
     topic: ByteString,
-    offset: i64,
+    offsets: Vec<i64>,
 }
 
 impl Fetcher {
+    /// One of the first partition.
     pub(super) fn new(address: &str, topic: &ByteString) -> Outcome<Self> {
-        Ok(Self {
-            stream: wire::connect(&first_leader(address, topic)?)?,
+        Ok(Self::on(wire::connect(&first_leader(address, topic)?)?, topic, 1))
+    }
+}
+
+impl<S: Read + Write> Fetcher<S> {
+    pub(super) fn on(stream: S, topic: &ByteString, partitions: u32) -> Self {
+        Self {
+            stream,
             topic: topic.clone(),
-            offset: 0,
-        })
+            offsets: vec![0; partitions as usize],
+        }
     }
 
-    /// Reads on, until the next offset is `end`.
+    /// Reads on, until the next offset of each partition is `end`.
     pub(super) fn read_to(&mut self, end: i64) -> Outcome<()> {
         let began = Instant::now();
-        while self.offset < end && began.elapsed() < PATIENCE {
-            (self.stream).write_all(&wire::fetch(&self.topic, &[(0, self.offset)], FETCH_WAIT_MS)?)?;
+        while began.elapsed() < PATIENCE {
+            let unread = Vec::from_iter((0..).zip(self.offsets.clone()).filter(|(_, offset)| *offset < end));
+            if unread.is_empty() {
+                break;
+            }
+            (self.stream).write_all(&wire::fetch(&self.topic, &unread, FETCH_WAIT_MS)?)?;
             let mut frame = Vec::new();
             wire::answer(&mut self.stream, &mut frame)?;
             let topics = wire::response::<FetchRequest>(frame.into(), wire::FETCH)?.responses;
             for partition in topics.into_iter().flat_map(|topic| topic.partitions) {
                 check("the error of Fetch", partition.error_code, 0)?;
-                self.offset = fetched::next_offset(&partition.records.unwrap_or_default()).unwrap_or(self.offset);
+                let offset = self.offsets.get_mut(usize::try_from(partition.partition_index)?);
+                let offset = offset.ok_or("a response has an unknown partition")?;
+                *offset = fetched::next_offset(&partition.records.unwrap_or_default()).unwrap_or(*offset);
             }
         }
-        check("records read", self.offset, end)
+        (self.offsets.iter()).try_for_each(|offset| check("records read", *offset, end))
     }
 }
 
@@ -209,17 +222,20 @@ pub(super) fn wait_until_served(address: &str, topic: &ByteString) -> Outcome<()
     eventually(|| offsets(address, topic, LATEST)).map(drop)
 }
 
-pub(super) fn metadata(address: &str, topics: &[ByteString]) -> Outcome<MetadataResponse> {
+pub(super) fn metadata_request(topics: &[ByteString]) -> MetadataRequest {
     let topics = topics.iter().map(|name| MetadataRequestTopic {
         name: Some(name.clone()),
         ..Default::default()
     });
-    let request = MetadataRequest {
+    MetadataRequest {
         topics: Some(topics.collect()),
         allow_auto_topic_creation: false,
         ..Default::default()
-    };
-    Ok(wire::call(&mut wire::connect(address)?, 5, &request)?)
+    }
+}
+
+pub(super) fn metadata(address: &str, topics: &[ByteString]) -> Outcome<MetadataResponse> {
+    Ok(wire::call(&mut wire::connect(address)?, 5, &metadata_request(topics))?)
 }
 
 pub(super) fn delete_topics(address: &str, topics: &[ByteString]) -> Outcome<()> {

@@ -1,6 +1,6 @@
 //! The table of rows.
 
-use super::{cluster, copies, logins, records, registry, site::Site, streams};
+use super::{cluster, connections, copies, groups, logins, records, registry, rules, site::Site, streams};
 use crate::Outcome;
 
 /// What a row is compared with.
@@ -47,6 +47,34 @@ pub(super) const ROWS: &[Row] = &[
         run: records::backlog,
     },
     Row {
+        name: "backlog-after-start",
+        work: "The same right after a start, when the broker has yet to map its memory",
+        size: 30_000,
+        peer: Peer::Kafka,
+        run: records::backlog_after_start,
+    },
+    Row {
+        name: "mixed-backlog",
+        work: "Read N MB that have left the broker's memory, a fifth of them in batches of one record",
+        size: 20,
+        peer: Peer::Kafka,
+        run: records::mixed_backlog,
+    },
+    Row {
+        name: "wide-backlog",
+        work: "Read 200 KB of each of N partitions that have left the broker's memory",
+        size: 100,
+        peer: Peer::Kafka,
+        run: records::wide_backlog,
+    },
+    Row {
+        name: "wide-produce",
+        work: "Write 100 batches of one record to each of N partitions",
+        size: 300,
+        peer: Peer::Kafka,
+        run: records::wide_produce,
+    },
+    Row {
         name: "recent",
         work: "20 consumers read N recent batches of one record",
         size: 10_000,
@@ -73,6 +101,13 @@ pub(super) const ROWS: &[Row] = &[
         size: 30_000,
         peer: Peer::Tool("kcat"),
         run: records::produce_gzip,
+    },
+    Row {
+        name: "search",
+        work: "The console searches N MB",
+        size: 20,
+        peer: Peer::Tool("kcat and grep"),
+        run: records::search,
     },
     Row {
         name: "decode-avro",
@@ -159,6 +194,48 @@ pub(super) const ROWS: &[Row] = &[
         run: cluster::add_topics,
     },
     Row {
+        name: "metadata",
+        work: "5,000 requests for the metadata of one topic, beside N",
+        size: 300,
+        peer: Peer::Kafka,
+        run: cluster::describe_one,
+    },
+    Row {
+        name: "list-topics",
+        work: "`topic list` prints N topics, ten times",
+        size: 300,
+        peer: Peer::Tool("kcat"),
+        run: cluster::list_topics,
+    },
+    Row {
+        name: "commit-groups",
+        work: "1,000 commits of one group, beside N",
+        size: 1_000,
+        peer: Peer::Kafka,
+        run: groups::commit_beside_groups,
+    },
+    Row {
+        name: "commit-partitions",
+        work: "1,000 commits of one partition, by a group that has N",
+        size: 300,
+        peer: Peer::Kafka,
+        run: groups::commit_beside_partitions,
+    },
+    Row {
+        name: "fetch-offsets",
+        work: "Fetch a group's N offsets 100 times",
+        size: 300,
+        peer: Peer::Kafka,
+        run: groups::fetch_offsets,
+    },
+    Row {
+        name: "list-groups",
+        work: "List N groups 100 times",
+        size: 1_000,
+        peer: Peer::Kafka,
+        run: groups::list,
+    },
+    Row {
         name: "start",
         work: "Start after a kill, until N partitions are served",
         size: 300,
@@ -187,11 +264,39 @@ pub(super) const ROWS: &[Row] = &[
         run: streams::failover,
     },
     Row {
+        name: "connections",
+        work: "N connections, each with one request",
+        size: 500,
+        peer: Peer::Kafka,
+        run: connections::plain,
+    },
+    Row {
+        name: "tls-connections",
+        work: "The same with TLS",
+        size: 100,
+        peer: Peer::Kafka,
+        run: connections::encrypted,
+    },
+    Row {
+        name: "tls-read",
+        work: "Read N recent MB with TLS",
+        size: 20,
+        peer: Peer::Kafka,
+        run: connections::encrypted_read,
+    },
+    Row {
         name: "plain-logins",
         work: "N logins with PLAIN",
         size: 100,
         peer: Peer::Kafka,
         run: logins::plain,
+    },
+    Row {
+        name: "oauth-logins",
+        work: "N logins with an OAuth token",
+        size: 100,
+        peer: Peer::None,
+        run: logins::oauth,
     },
     Row {
         name: "kerberos-logins",
@@ -206,5 +311,19 @@ pub(super) const ROWS: &[Row] = &[
         size: 2_000,
         peer: Peer::Kafka,
         run: logins::add_users,
+    },
+    Row {
+        name: "add-acls",
+        work: "Add 100 ACLs, one by one, beside N",
+        size: 2_000,
+        peer: Peer::Kafka,
+        run: rules::add_acls,
+    },
+    Row {
+        name: "add-quotas",
+        work: "Add 100 quotas, one by one, beside N",
+        size: 2_000,
+        peer: Peer::Kafka,
+        run: rules::add_quotas,
     },
 ];

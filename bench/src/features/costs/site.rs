@@ -25,6 +25,7 @@ use crate::{
     process,
     protocol::Protocol,
     target::{Running, Target},
+    tls,
 };
 
 /// The end of the names of a JVM's compiler threads, as the kernel shortens them. A broker that has run for
@@ -108,6 +109,16 @@ impl<'a> Site<'a> {
     pub(super) fn start(&mut self, nodes: usize, settings: &[&str]) -> Outcome<()> {
         if self.brokers.is_none() {
             let running = self.target(nodes, settings)?.start(&self.folder.join("nodes"))?;
+            self.adopt(running);
+        }
+        Ok(())
+    }
+
+    /// As [`Self::start`], for one broker that also has a listener with TLS.
+    pub(super) fn start_with_tls(&mut self) -> Outcome<()> {
+        if self.brokers.is_none() {
+            let keystore = tls::create_keystore(&self.folder)?;
+            let running = (self.target(1, &[])?).start_with(&self.folder.join("nodes"), Some(&keystore))?;
             self.adopt(running);
         }
         Ok(())
