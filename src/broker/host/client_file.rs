@@ -68,11 +68,9 @@ fn invalid(path: &Path, reason: impl std::fmt::Display) -> Error {
 
 impl ClientFile {
     pub(crate) fn read(path: &Path) -> Result<Self, Error> {
+        // This refuses a segment, by its NUL bytes. Its records could name any secret file of the broker as a token or a
+        // keytab, and any URL as a provider.
         let text = text::read(path).map_err(|error| invalid(path, error))?;
-        Self::of(path, text)
-    }
-
-    fn of(path: &Path, text: String) -> Result<Self, Error> {
         let all = properties::read(&text).map_err(|error| invalid(path, error))?;
         let last = BTreeMap::from_iter(all.into_iter().map(|line| (line.name.clone(), line)));
         let mut lines = Vec::from_iter(last.into_values());
@@ -135,10 +133,6 @@ impl ClientFile {
             Error::Config { reason, .. } => refused(&reason),
             other => other,
         })?;
-        // No keytab or ticket cache is opened before the first login.
-        if security.has_kerberos() {
-            self.check_is_text().map_err(|reason| refused(&reason))?;
-        }
         if security.uses_default_ticket_cache() {
             return Err(refused(NO_DEFAULT_CACHE));
         }
@@ -173,17 +167,7 @@ impl ClientFile {
         Ok(())
     }
 
-    /// The records of a segment could name any secret file of the broker as a token or a keytab, and any URL as a
-    /// provider.
-    fn check_is_text(&self) -> Result<(), String> {
-        if self.text.contains('\0') {
-            return Err("it is no text file: save it as plain text".into());
-        }
-        Ok(())
-    }
-
     fn tokens(&self) -> Result<Tokens, String> {
-        self.check_is_text()?;
         self.check_grant()?;
         let modules = jaas::read(self.get(&[JAAS]).unwrap_or_default()).map_err(|error| format!("{JAAS}: {error}"))?;
         let has_option = |prefix| modules.iter().any(|module| module.has_option_with_prefix(prefix));

@@ -81,8 +81,9 @@ def check_storm(broker, message, is_served):
 
 def test_no_password_is_hashed_for_a_client_that_has_gone(make_broker):
     broker = start(make_broker, "SASL_PLAINTEXT", sasl_enabled_mechanisms="PLAIN", sasl_plain_without_tls="true")
-    login = request(17, 1, text("PLAIN")) + request(36, 1, frame(b"\0admin\0admin:secret"))
-    check_storm(broker, login, lambda connection: all(answer(connection)[4:6] == b"\0\0" for _ in range(2)))
+    # A right password is hashed only once.
+    login = request(17, 1, text("PLAIN")) + request(36, 1, frame(b"\0admin\0wrong"))
+    check_storm(broker, login, lambda connection: all(answer(connection)[4:6] == code for code in (b"\0\0", b"\0\x3a")))
 
 
 def test_no_handshake_is_signed_for_a_client_that_has_gone(make_broker, certificates):

@@ -51,7 +51,7 @@ def test_a_refusal_names_the_line(make_broker, attempt, tmp_path):
         (login + "sasl.jaas.config=PlainLoginModule\n", "line 5: sasl.jaas.config"),
         (OAUTH, f"line 2: sasl.mechanism is OAUTHBEARER, so set {ENDPOINT}"),
         (OAUTH + f"{ENDPOINT}=http://127.0.0.1:1\n", f"line 3: {ENDPOINT} needs sasl.oauthbearer.client.id"),
-        ("header" + "\0" * 8 + f"\n{OAUTH}{ENDPOINT}=file://{tmp_path}/client\n", "it is no text file"),
+        ("header" + "\0" * 8 + f"\n{OAUTH}{ENDPOINT}=file://{tmp_path}/client\n", "line 1 has a NUL byte"),
         (OAUTH + "sasl.oauthbearer.extensions=a=b\n", "line 3: sasl.oauthbearer.extensions is not supported"),
         (OAUTH + "sasl.login.callback.handler.class=com.example.Login\n", "line 3: sasl.login.callback.handler.class is not"),
     ]:

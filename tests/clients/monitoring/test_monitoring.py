@@ -72,10 +72,14 @@ def test_a_group_may_commit_any_offset(monitored):
     not_coordinator, odd = 16, 'o"d\\d\n'
     assert commit(broker, odd, "t", 0) == not_coordinator, "nobody has looked for a coordinator yet"
     consume(broker, "t", "g", 1)
-    assert commit(broker, odd, "t", -(2**63)) == 0
-    found = samples(port, "/metrics/partitions")
-    lag, = (value for key, value in found.items() if key[0] == "millrace_group_lag" and ("group", odd) in key)
-    assert lag == float(2**63 - 1)
+
+    def odd_lags():
+        found = samples(port, "/metrics/partitions")
+        return [value for key, value in found.items() if key[0] == "millrace_group_lag" and ("group", odd) in key]
+
+    for offset, lags in [(2**63 - 1, [0]), (-(2**63), [])]:
+        assert commit(broker, odd, "t", offset) == 0
+        assert odd_lags() == lags
 
 
 def test_metrics_count_what_clients_did(monitored):

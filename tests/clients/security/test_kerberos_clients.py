@@ -120,7 +120,7 @@ def test_a_mirror_uses_only_the_keys_and_tickets_that_a_text_file_names(make_bro
         (GSSAPI, "line 2: sasl.mechanism is GSSAPI, and a mirror does not use the tickets of the broker's user"),
         (f"{from_cache};\n", "does not use the tickets"),
         (f'{from_cache} ticketCache="{tmp_path}/new";\n', "there is no Kerberos ticket"),
-        ("header" + "\0" * 8 + f"\n{alice}", "it is no text file"),
+        ("header" + "\0" * 8 + f"\n{alice}", "line 1 has a NUL byte"),
         (with_keytab(realm.keytab("alice"), "bob"), "has no key for"),
     ]:
         assert expected in attempt(text, code=1), text

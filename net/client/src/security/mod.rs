@@ -153,14 +153,7 @@ impl Security {
         self
     }
 
-    /// Whether it logs in by Kerberos.
-    #[cfg(feature = "gssapi")]
-    #[must_use]
-    pub fn has_kerberos(&self) -> bool {
-        matches!(self.login, Some(Login::Kerberos(_)))
-    }
-
-    /// Whether it does so with whatever ticket the process's user has.
+    /// Whether it logs in by Kerberos with whatever ticket the process's user has.
     #[cfg(feature = "gssapi")]
     #[must_use]
     pub fn uses_default_ticket_cache(&self) -> bool {
