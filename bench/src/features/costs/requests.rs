@@ -33,6 +33,8 @@ pub(super) const EARLIEST_LOCAL: i64 = -4;
 pub(super) const LATEST_TIERED: i64 = -5;
 /// Produce requests in flight. Their responses must fit into the socket's buffers.
 const IN_FLIGHT: u32 = 32;
+/// The default limit of Kafka's clients.
+const REQUEST_BYTES: usize = 1 << 20;
 /// Records in a batch of [`write_megabytes`].
 const BULK_RECORDS: u32 = 250;
 /// Least pause between two looks at a broker.
@@ -84,16 +86,19 @@ pub(super) struct Appender {
 }
 
 impl Appender {
-    /// One for each leader.
+    /// One for each leader, or more where a request would exceed [`REQUEST_BYTES`].
     pub(super) fn all(address: &str, topic: &ByteString, batch: &Bytes) -> Outcome<Vec<Self>> {
-        let connect = |(leader, partitions): (String, Vec<i32>)| {
-            let batches = partitions.into_iter().map(|index| (index, batch.clone()));
-            Ok(Self {
-                stream: wire::connect(&leader)?,
-                request: wire::produce(topic, -1, batches.collect())?,
-            })
-        };
-        wire::leaders(address, topic)?.into_iter().map(connect).collect()
+        let mut all = Vec::new();
+        for (leader, partitions) in wire::leaders(address, topic)? {
+            for some in partitions.chunks((REQUEST_BYTES / batch.len()).max(1)) {
+                let batches = some.iter().map(|index| (*index, batch.clone()));
+                all.push(Self {
+                    stream: wire::connect(&leader)?,
+                    request: wire::produce(topic, -1, batches.collect())?,
+                });
+            }
+        }
+        Ok(all)
     }
 
     /// One that writes a [`lone_record`] to the first partition.
