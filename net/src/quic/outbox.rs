@@ -1,9 +1,9 @@
 //! Joins quinn's transmits, so that one send has as many datagrams as the kernel takes. This module does no I/O.
 //!
-//! quinn puts at most ten datagrams into a transmit. At an MTU of 1,500 a send has room for 44, and the kernel's cost is
-//! for each send (kernel-notes.md#quic).
+//! quinn puts at most ten datagrams into a transmit. At an MTU of 1,500 a send has room for 44, and the kernel's cost
+//! is for each send (kernel-notes.md#quic).
 //!
-//! Invariant: all datagrams in the outbox but the last have the same size, and together they fit one send.
+//! Invariant: the datagrams in the outbox fit one send.
 
 use quinn::udp::Transmit;
 

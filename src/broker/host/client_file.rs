@@ -68,8 +68,8 @@ fn invalid(path: &Path, reason: impl std::fmt::Display) -> Error {
 
 impl ClientFile {
     pub(crate) fn read(path: &Path) -> Result<Self, Error> {
-        // This refuses a segment, by its NUL bytes. Its records could name any secret file of the broker as a token or a
-        // keytab, and any URL as a provider.
+        // This refuses a segment, by its NUL bytes. Its records could name any secret file of the broker as a token or
+        // a keytab, and any URL as a provider.
         let text = text::read(path).map_err(|error| invalid(path, error))?;
         let all = properties::read(&text).map_err(|error| invalid(path, error))?;
         let last = BTreeMap::from_iter(all.into_iter().map(|line| (line.name.clone(), line)));

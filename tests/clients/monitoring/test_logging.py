@@ -87,4 +87,5 @@ def test_modules_are_named_and_filtered_by_their_public_paths(make_broker, form)
     settings = {"logging.format": form, "logging.level": levels, "admin.listen": "127.0.0.1:0"}
     broker = make_broker(settings=settings)
     assert broker.stop() == 0
-    assert targets() == {"millrace::server", "millrace::server::signals", "millrace::server::threads", "millrace::monitoring"}
+    of_server = {"millrace::server", "millrace::server::signals", "millrace::server::threads"}
+    assert targets() == of_server | {"millrace::monitoring"}
