@@ -213,7 +213,7 @@ impl<P: NodePlatform> Lane<P> {
                 self.round(&link, source, &mut pipeline).await;
             }
         }
-        for unwritten in pipeline.fetched {
+        for unwritten in &pipeline.fetched {
             self.finish(&unwritten.asked, Ok(()));
         }
         for resting in pipeline.wake_all() {
