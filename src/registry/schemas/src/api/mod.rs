@@ -192,7 +192,7 @@ mod tests {
         for record in decide(&store, REGISTER, TEXT, Budget::new()).records {
             store.apply(store.log_end(), &record).expect("its own record");
         }
-        let without_steps = |target, text| {
+        let without_steps = |target: &str, text: &str| {
             let mut budget = Budget::new();
             budget.spend(crate::limits::STEPS_MAX).expect("it has so many");
             decide(&store, target, text, budget).response
