@@ -131,7 +131,7 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
     /// # Errors
     /// `NotAssigned`, or [`Error::Config`] for a negative offset.
     pub fn seek(&mut self, partition: &TopicPartition, to: Seek) -> Result<(), Error> {
-        self.driver.with(|machine, _| machine.seek(partition, to))
+        self.driver.soon(|machine| machine.seek(partition, to))
     }
 
     /// Continues after a record that was refused for its layout, which then counts as processed. It
@@ -163,7 +163,7 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
     /// # Errors
     /// `NotAssigned` if the consumer does not have the partition.
     pub fn pause(&mut self, partition: &TopicPartition) -> Result<(), Error> {
-        self.driver.with(|machine, _| machine.pause(partition))
+        self.driver.soon(|machine| machine.pause(partition))
     }
 
     /// Resumes a paused partition.
@@ -171,7 +171,7 @@ impl<T: Readable, R: Runtime> Consumer<T, R> {
     /// # Errors
     /// `NotAssigned` if the consumer does not have the partition.
     pub fn resume(&mut self, partition: &TopicPartition) -> Result<(), Error> {
-        self.driver.with(|machine, _| machine.resume(partition))
+        self.driver.soon(|machine| machine.resume(partition))
     }
 
     /// The next record if it has arrived. This reads the sockets, but does not wait.

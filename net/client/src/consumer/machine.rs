@@ -64,8 +64,8 @@ enum Mode {
 
 /// What is behind a [`Consumer`](super::Consumer), for programs and simulations that do the I/O themselves.
 ///
-/// Call [`Machine::step`] after every other call, after I/O, and at [`Machine::next_step`]. The methods
-/// are those of the consumer, except that none of them waits.
+/// Call [`Machine::step`] after every other call, after I/O, and at [`Machine::next_step`]. One step is enough
+/// for many seeks, pauses and resumptions. The methods are those of the consumer, except that none of them waits.
 pub struct ConsumerMachine {
     network: Network,
     config: ConsumerConfig,

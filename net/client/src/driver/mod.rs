@@ -58,6 +58,8 @@ use crate::{
 
 /// A call that does not wait reads at most this often, so that a busy sender spends about 1 % on it.
 const READ_INTERVAL: Duration = Duration::from_micros(50);
+/// How long [`Driver::soon`] gathers calls for one step.
+const GATHERING: Duration = Duration::from_millis(1);
 
 /// A running machine. Clones share it.
 ///
@@ -141,6 +143,19 @@ impl<M: Machine, R: Runtime> Driver<M, R> {
         state.has_event = true;
         shared.turn(state, now);
         self.leave(state, now);
+        result
+    }
+
+    /// Calls `f`, and leaves the step to the next other call, or to the keeper a millisecond later. So a loop of
+    /// changes whose step is costly pays for few steps.
+    pub fn soon<T>(&self, f: impl FnOnce(&mut M) -> T) -> T {
+        let shared = &*self.handle.shared;
+        let state = &mut *shared.lock();
+        let now = Instant::now();
+        state.machine.network().set_time(now);
+        let result = f(&mut state.machine);
+        state.next_step = state.next_step.into_iter().chain([now + GATHERING]).min();
+        shared.settle(state, now);
         result
     }
 

@@ -57,8 +57,8 @@ pub(super) struct Waiter {
 pub(super) struct DrivenMachine<M> {
     pub(super) machine: M,
     sockets: Sockets,
-    /// The machine's next timer, as of the last step.
-    next_step: Option<Instant>,
+    /// The machine's next timer, as of the last step, or the time of a step that was put off.
+    pub(super) next_step: Option<Instant>,
     timer_expiry: Option<Instant>,
     pub(super) last_read: Instant,
     last_sweep: Instant,

@@ -66,6 +66,23 @@ fn requests_and_responses_may_exceed_the_socket_buffers() {
 }
 
 #[test]
+fn changes_in_a_row_share_their_steps_and_the_keeper_takes_the_last() {
+    const CHANGES: usize = 10_000;
+    let cluster = Cluster::shared();
+    let driver = Probe::start(&cluster.config());
+    // First after a caller has relieved the keeper, then while the keeper sleeps.
+    round_trip(&driver, "together");
+    for _ in 0..2 {
+        let before = driver.access(|probe| probe.steps);
+        (0..CHANGES).for_each(|_| driver.soon(|_| {}));
+        let steps = driver.access(|probe| probe.steps) - before;
+        assert!(steps < CHANGES / 10, "{steps} steps");
+        driver.soon(|probe| probe.ask("alone"));
+        eventually("the response", || driver.access(|probe| probe.take("alone").is_some()));
+    }
+}
+
+#[test]
 fn the_keeper_works_when_no_caller_does() {
     let cluster = Cluster::shared();
     for spin in [Duration::ZERO, Duration::from_micros(50)] {

@@ -33,6 +33,7 @@ pub(crate) struct Probe {
     pub(crate) echoes: VecDeque<Result<Vec<String>, Error>>,
     /// The keeper's folder in /proc, once it has taken a step.
     pub(crate) keeper: Option<PathBuf>,
+    pub(crate) steps: usize,
     /// The next step says that it has begun, and waits for a reply.
     pub(crate) stall: Option<(mpsc::Sender<()>, mpsc::Receiver<()>)>,
 }
@@ -44,6 +45,7 @@ impl Probe {
             unsent: VecDeque::new(),
             echoes: VecDeque::new(),
             keeper: None,
+            steps: 0,
             stall: None,
         }
     }
@@ -70,6 +72,7 @@ impl Machine for Probe {
     }
 
     fn advance(&mut self, _: Instant) {
+        self.steps += 1;
         if self.keeper.is_none() && thread::current().name() == Some("millrace-keeper") {
             self.keeper = Some(Path::new("/proc").join(fs::read_link("/proc/thread-self").expect("Linux")));
         }
