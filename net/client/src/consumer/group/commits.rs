@@ -46,6 +46,23 @@ struct Commit {
     partial: Option<Error>,
 }
 
+impl Commit {
+    fn leave_out_deleted(&mut self, network: &mut Network, reads: &Reads) {
+        self.offsets.retain(|key, position| {
+            let is_deleted = match network.topic(&key.topic) {
+                Some(Ok(topic)) => ![Uuid::nil(), topic.id, reads.topic_id(&key.topic)].contains(&position.topic_id),
+                Some(Err(error)) => matches!(error, Error::UnknownTopic { .. }),
+                None => false,
+            };
+            if is_deleted {
+                let topic = key.topic.to_string();
+                self.partial = Some(Error::Consume(ConsumeError::TopicDeleted { topic }));
+            }
+            !is_deleted
+        });
+    }
+}
+
 pub(super) struct Commits {
     coordinator: Coordinator,
     pending: VecDeque<Commit>,
@@ -121,20 +138,11 @@ impl Commits {
             commit.deadline = Some(now + network.config().request_timeout);
         }
         while let Some(commit) = self.pending.front_mut() {
-            commit.offsets.retain(|key, position| {
-                let is_deleted = match network.topic(&key.topic) {
-                    Some(Ok(topic)) => {
-                        ![Uuid::nil(), topic.id, reads.topic_id(&key.topic)].contains(&position.topic_id)
-                    }
-                    Some(Err(error)) => matches!(error, Error::UnknownTopic { .. }),
-                    None => false,
-                };
-                if is_deleted {
-                    let topic = key.topic.to_string();
-                    commit.partial = Some(Error::Consume(ConsumeError::TopicDeleted { topic }));
-                }
-                !is_deleted
-            });
+            let waits = self.in_flight.is_some() || self.retries.is_paused();
+            // It visits every offset, and each batch that is handed out takes a step.
+            if !waits {
+                commit.leave_out_deleted(network, reads);
+            }
             let result = if commit.offsets.is_empty() {
                 Ok(())
             } else if commit.deadline.is_some_and(|deadline| deadline <= now) {
@@ -143,7 +151,7 @@ impl Commits {
                     operation: "committing offsets",
                     cause: cause.map(Box::new),
                 })
-            } else if self.in_flight.is_some() || self.retries.is_paused() {
+            } else if waits {
                 return;
             } else {
                 match self.send(network, member) {
