@@ -186,6 +186,11 @@ impl Image {
         self.partition_count
     }
 
+    /// Whether two images are known to have the same topics, by name and id. It takes constant time.
+    pub(crate) fn shares_topic_names(&self, other: &Self) -> bool {
+        self.names.ptr_eq(&other.names)
+    }
+
     /// Number of topics.
     #[must_use]
     pub fn topic_count(&self) -> usize {

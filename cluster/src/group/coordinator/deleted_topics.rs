@@ -41,7 +41,6 @@ impl Coordinator {
         if topics.is_empty() {
             return;
         }
-        self.modern.environment.names_changed();
         let mut changed = Vec::new();
         let groups = self.groups.values_mut();
         for group in groups.filter(|group| group.offsets.are_of_any(topics) || !group.pending_offsets.is_empty()) {
