@@ -194,7 +194,7 @@ impl Coordinator {
         self.accounts.borrow().partition_usage()
     }
 
-    /// Whether a request about the id has nothing to [wait](Step::Wait) for.
+    /// Whether a request about the id has nothing to [wait](TransactionStep::Wait) for.
     #[must_use]
     pub fn is_idle(&self, id: &str) -> bool {
         self.entries.get(id).is_none_or(TransactionSlot::is_idle)
