@@ -83,7 +83,11 @@ def test_no_password_is_hashed_for_a_client_that_has_gone(make_broker):
     broker = start(make_broker, "SASL_PLAINTEXT", sasl_enabled_mechanisms="PLAIN", sasl_plain_without_tls="true")
     # A right password is hashed only once.
     login = request(17, 1, text("PLAIN")) + request(36, 1, frame(b"\0admin\0wrong"))
-    check_storm(broker, login, lambda connection: all(answer(connection)[4:6] == code for code in (b"\0\0", b"\0\x3a")))
+
+    def is_hashed(connection):
+        return answer(connection)[4:6] == b"\0\0" and b"the password is wrong" in answer(connection)
+
+    check_storm(broker, login, is_hashed)
 
 
 def test_no_handshake_is_signed_for_a_client_that_has_gone(make_broker, certificates):
