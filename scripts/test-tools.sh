@@ -44,14 +44,13 @@ has() { # PROGRAM OR FILE
   case "$1" in
     # rustup has programs of these names even without their components.
     cargo | clippy-driver | rustfmt) "$1" --version ;;
-    # Debian packages ensurepip apart. The version is that which
-    # tests/clients/programs/requirements.txt needs.
-    python3) python3 -c 'import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 11))' ;;
+    # Debian packages ensurepip apart.
+    python3) python3 -c 'import ensurepip, sys, venv; sys.exit(sys.version_info < (3, 15))' ;;
     # It fails unless it is, or can fetch, the version that go.mod asks for.
     go) go list -C tests/clients/programs/go -m ;;
-    java | javac) is_at_least 17 "$1" --version ;;
+    java | javac) is_at_least 25 "$1" --version ;;
     keytool) type -P keytool && has java ;;
-    node) is_at_least 20 node --version ;;
+    node) is_at_least 26 node --version ;;
     openssl) is_at_least 3 openssl version ;;
     /*) [ -e "$1" ] ;;
     *) type -P "$1" ;;
@@ -65,10 +64,10 @@ missing() { # PROGRAMS OR FILES…
     has "$program" || case "$program" in
       cargo | rustup) echo "  $program: install Rust from https://rustup.rs" ;;
       clippy-driver | rustfmt) echo "  $program: rustup component add ${program%-driver}" ;;
-      python3) echo "  python3, 3.11 or later, with venv and pip: apt-get install python3-venv" ;;
+      python3) echo "  python3, 3.15 or later, with venv, pip and its headers: install it from https://www.python.org" ;;
       go) echo "  go, $(sed -n 's/^go //p' tests/clients/programs/go/go.mod) or later: install it from https://go.dev/dl" ;;
-      javac) echo "  javac, 17 or later: apt-get install default-jdk-headless" ;;
-      node) echo "  node, 20 or later: install it from https://nodejs.org" ;;
+      javac) echo "  javac, 25 or later: install a JDK from https://adoptium.net" ;;
+      node) echo "  node, 26 or later: install it from https://nodejs.org" ;;
       helm) echo "  helm: install it from https://helm.sh, or install micromamba, with which this script fetches it" ;;
       openssl) echo "  openssl, 3 or later: apt-get install openssl" ;;
       *) echo "  $program: apt-get install ${PACKAGE_OF[$program]:-$program}" ;;

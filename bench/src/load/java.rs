@@ -36,7 +36,7 @@ pub(super) fn produce(
         .args([schedule.total.to_string(), BEHIND_MAX.as_millis().to_string()])
         .args(settings(to, w))
         .output()
-        .map_err(|e| format!("java: {e}; install a JDK of version 17 or later"))?;
+        .map_err(|e| format!("java: {e}; install a JDK of version 25 or later"))?;
     if !output.status.success() {
         return Err(format!(
             "the Java client has failed: {}",

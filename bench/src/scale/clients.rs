@@ -80,7 +80,7 @@ impl StockClient {
             .args(["-proc:none", "-cp", &format!("{}/*", jars.display())])
             .arg(source)
             .output()
-            .map_err(|e| format!("javac: {e}; install a JDK of version 17 or later"))?;
+            .map_err(|e| format!("javac: {e}; install a JDK of version 25 or later"))?;
         if !compiled.status.success() {
             return Err(format!("javac failed: {}", String::from_utf8_lossy(&compiled.stderr)).into());
         }

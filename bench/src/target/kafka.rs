@@ -50,7 +50,7 @@ pub(crate) fn fetch(cache: &Path, version: &str) -> Outcome<PathBuf> {
         .arg(format!("-DoutputDirectory={}", lib.display()))
         .stdout(Stdio::null())
         .status()
-        .map_err(|e| format!("mvn: {e}; install Maven and a JDK of version 17 or later"))?;
+        .map_err(|e| format!("mvn: {e}; install Maven and a JDK of version 25 or later"))?;
     if !status.success() {
         return Err("Maven could not fetch Kafka".into());
     }
@@ -263,7 +263,7 @@ fn prepare(lib: &Path, heap: &str, dir: &Path) -> Outcome<Command> {
         .stdout(log.try_clone()?)
         .stderr(log.try_clone()?)
         .status()
-        .map_err(|e| format!("java: {e}; install a JDK of version 17 or later"))?;
+        .map_err(|e| format!("java: {e}; install a JDK of version 25 or later"))?;
     if !formatted.success() {
         return Err(format!("Kafka's folder cannot be formatted; {}", end_of_log(&log_path)).into());
     }

@@ -1,6 +1,6 @@
 module millrace.local/compat/old-sarama
 
-go 1.21
+go 1.27.0
 
 require github.com/IBM/sarama v1.43.3
 
