@@ -19,9 +19,22 @@ jobs:
           # The tests build the last release.
           fetch-depth: 0
           persist-credentials: false
-      - uses: dtolnay/rust-toolchain@1.95.0
+      - uses: dtolnay/rust-toolchain@1.100.1
         with:
           components: clippy, rustfmt
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: tests/clients/programs/go/go.mod
+      - uses: actions/setup-java@v5
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
       # The tests install packages, and make namespaces and cgroups.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
 
@@ -38,7 +51,7 @@ jobs:
         with:
           fetch-depth: 0
           persist-credentials: false
-      - uses: dtolnay/rust-toolchain@1.95.0
+      - uses: dtolnay/rust-toolchain@1.100.1
         with:
           components: llvm-tools
       - uses: azure/setup-helm@v4

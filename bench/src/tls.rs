@@ -8,7 +8,8 @@ use std::{
     sync::Arc,
 };
 
-use rustls::{ClientConfig, ClientConnection, StreamOwned, crypto::ring};
+use millrace_net::certificates::ring_provider;
+use rustls::{ClientConfig, ClientConnection, StreamOwned};
 
 use crate::Outcome;
 
@@ -25,7 +26,7 @@ pub(crate) fn create_keystore(dir: &Path) -> Outcome<PathBuf> {
 
 /// The settings of a client that trusts the certificates in a PEM file.
 pub(crate) fn client_config(trusted: &Path) -> Outcome<Arc<ClientConfig>> {
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(ring_provider()))
         .with_safe_default_protocol_versions()?
         .with_root_certificates(millrace_net::tls::roots(trusted)?)
         .with_no_client_auth();

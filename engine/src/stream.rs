@@ -26,7 +26,7 @@ fn streamed(to: &mut [u8], from: &[u8]) {
     let (middle, last) = rest.split_at(size_of_val(lines));
     head.copy_from_slice(first);
     tail.copy_from_slice(last);
-    for (line, bytes) in lines.iter_mut().zip(middle.chunks_exact(size_of::<__m128i>())) {
+    for (line, bytes) in lines.iter_mut().zip(middle.as_chunks::<{ size_of::<__m128i>() }>().0) {
         // SAFETY: the load takes 16 bytes at any address, and that many are there; the place of the
         // store is aligned. SSE2 is part of every x86-64.
         unsafe { _mm_stream_si128(line, _mm_loadu_si128(bytes.as_ptr().cast())) };

@@ -437,7 +437,7 @@ mod tests {
         let _ = fs::remove_file(keystore);
         let mut roots = RootCertStore::empty();
         roots.add(made.cert.der().clone()).expect("a certificate");
-        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(crate::certificates::ring_provider()))
             .with_safe_default_protocol_versions()
             .expect("versions of the provider")
             .with_root_certificates(roots)

@@ -176,6 +176,7 @@ impl Transport<Simulated> for Ports {
 /// Keeps a client of another cluster running. That takes a step every millisecond, so it needs no wake-up.
 struct Running;
 
+#[expect(clippy::manual_noop_waker, reason = "the client stops when its waker is dropped")]
 impl Wake for Running {
     fn wake(self: Arc<Self>) {}
 }

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use millrace_certificates::ring_provider;
 use quinn::{
     crypto::rustls::{QuicClientConfig, QuicServerConfig},
     rustls::{
@@ -91,7 +92,7 @@ impl Credentials {
         };
         // Other nodes verify with webpki and ring alone.
         certificates.own.keys_match()?;
-        let schemes = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+        let schemes = ring_provider().signature_verification_algorithms;
         if certificates
             .own
             .key
@@ -134,7 +135,7 @@ impl Certificates {
     }
 
     fn verifier(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(ring_provider());
         WebPkiClientVerifier::builder_with_provider(self.roots()?, provider)
             .with_crls(self.revoked.iter().cloned())
             .only_check_end_entity_revocation()
@@ -144,7 +145,7 @@ impl Certificates {
     }
 
     fn server(&self, verifier: Arc<dyn ClientCertVerifier>) -> Result<quinn::ServerConfig, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(ring_provider());
         let mut config = ServerConfig::builder_with_provider(provider)
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_client_cert_verifier(verifier)
@@ -155,7 +156,7 @@ impl Certificates {
     }
 
     fn client(&self) -> Result<quinn::ClientConfig, TlsError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(ring_provider());
         let verifier = WebPkiServerVerifier::builder_with_provider(self.roots()?, Arc::clone(&provider))
             .with_crls(self.revoked.iter().cloned())
             .only_check_end_entity_revocation()

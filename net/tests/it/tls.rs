@@ -11,12 +11,13 @@ use std::{
 };
 
 use bytes::Bytes;
+use millrace_net::certificates::ring_provider;
 use millrace_net::{
     certificates::{KeySource, KeyStore, Policy},
     listener::{self, Listener},
     tls::{self, ClientAuth, TlsAcceptor, TlsSettings},
 };
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, crypto::ring};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use socket2::SockRef;
 
 /// Bytes that TLS 1.3 adds to a record.
@@ -44,7 +45,7 @@ fn acceptor_and_client() -> (TlsAcceptor, ClientConnection) {
     fs::remove_file(keystore).expect("it is there");
     let mut roots = RootCertStore::empty();
     roots.add(made.cert.der().clone()).expect("a certificate");
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(Arc::new(ring_provider()))
         .with_safe_default_protocol_versions()
         .expect("versions of the provider")
         .with_root_certificates(roots)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rustls::crypto::ring;
+use millrace_net::certificates::ring_provider;
 use ureq::{
     Agent,
     config::ConfigBuilder,
@@ -49,6 +49,6 @@ pub(crate) fn tls_config() -> Result<TlsConfig, String> {
 pub(super) fn trusting(roots: impl IntoIterator<Item = Certificate<'static>>) -> TlsConfig {
     TlsConfig::builder()
         .root_certs(RootCerts::from(roots))
-        .unversioned_rustls_crypto_provider(Arc::new(ring::default_provider()))
+        .unversioned_rustls_crypto_provider(Arc::new(ring_provider()))
         .build()
 }

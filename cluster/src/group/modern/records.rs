@@ -379,7 +379,10 @@ pub(crate) fn decode(key: &[u8], value: Option<&[u8]>) -> Option<(String, GroupT
         GroupRecord::Group(fields(value, |from| {
             let epoch = from.i32()?;
             match is_share || is_streams {
-                true => Some((epoch, from.i64()?)).filter(|_| from.end().is_some()),
+                true => {
+                    let number = from.i64()?;
+                    from.end().map(|()| (epoch, number))
+                }
                 false => Some((epoch, from.tagged_number()?)),
             }
         })?)

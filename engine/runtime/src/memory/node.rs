@@ -70,7 +70,7 @@ impl NodeMemory {
     pub(super) fn claim_page(&self) -> bool {
         let claimed = self
             .unclaimed_pages
-            .fetch_update(Relaxed, Relaxed, |pages| pages.checked_sub(1));
+            .try_update(Relaxed, Relaxed, |pages| pages.checked_sub(1));
         claimed.is_ok()
     }
 

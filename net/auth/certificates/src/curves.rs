@@ -10,10 +10,7 @@ use p521::{
 use ring::digest::{self, SHA256, SHA384, SHA512};
 use rustls::{
     SignatureAlgorithm, SignatureScheme,
-    crypto::{
-        WebPkiSupportedAlgorithms,
-        ring::{default_provider, sign::any_supported_type},
-    },
+    crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring::sign::any_supported_type},
     pki_types::{
         AlgorithmIdentifier, InvalidSignature, PrivateKeyDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer,
         alg_id::{ECDSA_P256, ECDSA_P384, ECDSA_P521, ECDSA_SHA256, ECDSA_SHA384, ECDSA_SHA512},
@@ -23,16 +20,23 @@ use rustls::{
 
 type Algorithms = [&'static dyn SignatureVerificationAlgorithm];
 
+/// The cryptography of ring alone, for rustls.
+#[must_use]
+#[allow(deprecated, reason = "ring has no post-quantum key exchange, as COMPAT.md says")]
+pub fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// All signatures that can be verified.
 pub(super) fn algorithms() -> WebPkiSupportedAlgorithms {
     // TLS 1.3 takes only the first for a scheme; in TLS 1.2 a scheme does not fix the curve.
     static WITH_SHA512: &Algorithms = &[&P521_SHA512, &P384_SHA512, &P256_SHA512];
     static ALL: LazyLock<Vec<&dyn SignatureVerificationAlgorithm>> = LazyLock::new(|| {
-        let of_ring = default_provider().signature_verification_algorithms.all;
+        let of_ring = ring_provider().signature_verification_algorithms.all;
         [of_ring, WITH_SHA512, &[&P521_SHA384, &P521_SHA256]].concat()
     });
     static MAPPING: LazyLock<Vec<(SignatureScheme, &Algorithms)>> = LazyLock::new(|| {
-        let of_ring = default_provider().signature_verification_algorithms.mapping;
+        let of_ring = ring_provider().signature_verification_algorithms.mapping;
         let with_p521 = |(scheme, algorithms): &(SignatureScheme, &'static Algorithms)| {
             let more: &Algorithms = match scheme {
                 SignatureScheme::ECDSA_NISTP256_SHA256 => &[&P521_SHA256],

@@ -18,6 +18,7 @@ pub mod settings;
 mod stores;
 mod trust;
 
+pub use curves::ring_provider;
 pub use formats::{Contents, revocation_lists};
 pub use policy::{Policy, PolicyError};
 pub use problems::{Problem, TlsFileError, explain};

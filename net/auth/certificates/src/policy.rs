@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use rustls::{
-    ProtocolVersion, SignatureAlgorithm, SupportedCipherSuite, SupportedProtocolVersion,
-    crypto::{CryptoProvider, ring},
+    ProtocolVersion, SignatureAlgorithm, SupportedCipherSuite, SupportedProtocolVersion, crypto::CryptoProvider,
 };
 use thiserror::Error;
 
@@ -42,7 +41,7 @@ impl Policy {
     /// # Errors
     /// [`PolicyError`] if no supported version or cipher suite is left.
     pub fn provider(&self, server_key: Option<SignatureAlgorithm>) -> Result<Arc<CryptoProvider>, PolicyError> {
-        let mut provider = ring::default_provider();
+        let mut provider = curves::ring_provider();
         provider.signature_verification_algorithms = curves::algorithms();
         let suites = &mut provider.cipher_suites;
         let supported: Vec<String> = suites.iter().map(name).collect();

@@ -39,7 +39,7 @@ impl Bucket {
         let paid = |due: u64| due.max(least).saturating_add(cost).min(most);
         let before = self
             .0
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |due| Some(paid(due)));
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |due| Some(paid(due)));
         let due = before.map_or(0, paid);
         Duration::from_micros(due.saturating_sub(micros(now)))
     }

@@ -180,7 +180,7 @@ fn client(
 
 pub(super) fn clients(bucket: &Bucket, keys: Option<&Keys>) -> Result<Arc<Clients>, ConfigError> {
     // reqwest takes the process's default. It fails if that is set already.
-    _ = rustls::crypto::ring::default_provider().install_default();
+    _ = millrace_net::certificates::ring_provider().install_default();
     let options = ClientOptions::new().with_timeout_disabled();
     let role = (bucket.credentials == Credentials::Workload).then(|| Role::find(bucket, |name| env::var(name).ok()));
     let role = role.transpose().map_err(|error| ConfigError::Host {

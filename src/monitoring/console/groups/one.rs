@@ -214,7 +214,7 @@ fn rows<'a>(
     }
     for member in members {
         // A partition of a share group belongs to no single member.
-        let owner = Some(member).filter(|_| !group.is(GroupType::Share));
+        let owner = (!group.is(GroupType::Share)).then_some(member);
         for assigned in &member.assignment {
             for partition in &assigned.partitions {
                 update(&assigned.topic, *partition, &|row| {

@@ -134,11 +134,10 @@ enum Decompressing<'a> {
 impl Decompressing<'_> {
     /// Whether it fills a buffer of any size. Snappy's pieces come out whole.
     fn is_streaming(&self) -> bool {
-        #[cfg(feature = "snappy")]
-        if matches!(self, Self::Snappy { .. }) {
-            return false;
+        cfg_select! {
+            feature = "snappy" => !matches!(self, Self::Snappy { .. }),
+            _ => true,
         }
-        true
     }
 }
 
