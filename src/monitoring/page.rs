@@ -22,18 +22,10 @@ pub(super) const BUCKETS_US: [u64; 17] = [
 /// Names and values that tell the samples of a metric apart.
 pub(super) type Labels = Vec<(&'static str, String)>;
 
-/// Labels as the format wants them. The encoder writes values as they are, and clients choose the
-/// names of groups.
-fn escaped(mut labels: Labels) -> Labels {
-    for (_, value) in &mut labels {
-        if value.contains(['\\', '"', '\n', '\0']) {
-            *value = value
-                .replace('\\', "\\\\")
-                .replace('"', "\\\"")
-                .replace('\n', "\\n")
-                // It has no escape, and Prometheus refuses a text that has one.
-                .replace('\0', "\u{fffd}");
-        }
+/// Clients choose the names of groups. A NUL has no escape, and Prometheus refuses a text that has one.
+fn without_nul(mut labels: Labels) -> Labels {
+    for (_, value) in labels.iter_mut().filter(|(_, value)| value.contains('\0')) {
+        *value = value.replace('\0', "\u{fffd}");
     }
     labels
 }
@@ -81,7 +73,7 @@ impl Page {
         unit: Option<Unit>,
         samples: impl Iterator<Item = (Labels, Value)>,
     ) {
-        let samples: Vec<_> = samples.map(|(labels, value)| (escaped(labels), value)).collect();
+        let samples: Vec<_> = samples.map(|(labels, value)| (without_nul(labels), value)).collect();
         if !samples.is_empty() {
             self.0.push(Family {
                 name,
@@ -155,7 +147,7 @@ pub(super) fn counts(latencies: &Histogram<u64>) -> [u64; BUCKETS_US.len() + 1] 
 fn in_buckets(latencies: &Histogram<u64>) -> Value {
     let sums = latencies.iter_recorded();
     let sum_us: f64 = (sums.map(|r| r.value_iterated_to() as f64 * r.count_at_value() as f64)).sum();
-    let bounds = BUCKETS_US.iter().map(|us| *us as f64 / 1e6).chain([f64::MAX]);
+    let bounds = BUCKETS_US.iter().map(|us| *us as f64 / 1e6).chain([f64::INFINITY]);
     Value::Histogram {
         sum: sum_us / 1e6,
         count: latencies.len(),
