@@ -53,7 +53,8 @@ pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 pub(crate) fn binary() -> PathBuf {
     let built = || {
         let test = env::current_exe().expect("the test's path");
-        test.ancestors().nth(2).expect("it is in debug/deps").join("millrace")
+        let build = test.ancestors().find(|folder| folder.ends_with("build"));
+        build.expect("it is below debug/build").with_file_name("millrace")
     };
     let path = env::var_os("MILLRACE_TEST_BINARY").map_or_else(built, PathBuf::from);
     assert!(path.exists(), "{} is missing: run `cargo build`", path.display());
