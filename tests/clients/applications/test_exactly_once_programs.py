@@ -216,8 +216,7 @@ def test_kafkas_tools_show_and_end_transactions(make_cluster, nodes):
         records.append(record)
         rest = rest[end:].lstrip()
     history = [r["value"]["data"] for r in records if r["key"]["data"]["transactionalId"] == "done"]
-    # Empty, Ongoing, PrepareCommit and CompleteCommit.
-    assert [value["transactionStatus"] for value in history] == [0, 1, 2, 4], printed
+    assert [value["transactionStatus"] for value in history] == ["Empty", "Ongoing", "PrepareCommit", "CompleteCommit"], printed
     assert history[1]["transactionPartitions"] == [{"topic": "t", "partitionIds": [1]}]
     assert {value["producerId"] for value in history} == {done.id}
 

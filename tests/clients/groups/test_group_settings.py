@@ -161,7 +161,7 @@ def test_two_changes_at_once_copy_no_records_to_a_users_own_topic(make_broker, t
 def test_kafkas_tool_finds_groups_by_their_settings(broker):
     run(broker, "config", "set", "group", "listed", "share.isolation.level=read_committed")
     server = ["--bootstrap-server", broker.bootstrap]
-    described = java("kafka.admin.ConfigCommand", *server, "--entity-type", "groups", "--describe")
+    described = java("org.apache.kafka.tools.ConfigCommand", *server, "--entity-type", "groups", "--describe")
     assert re.search(r"listed.*\n.*DYNAMIC_GROUP_CONFIG:share.isolation.level=read_committed", described), described
 
 

@@ -168,7 +168,7 @@ def installed(folder):
     pytest.param(with_aiokafka, "ProducerFenced", id="aiokafka"),
     pytest.param(functools.partial(kafka_tools.run, "Zombie"), "ProducerFenced", id="java", marks=kafka_tools.needs_java),
     pytest.param(program(pathlib.Path(GO, "franz-transactions")), "PRODUCER_FENCED", id="franz-go", marks=installed(GO)),
-    pytest.param(program(pathlib.Path(GO, "sarama-transactions")), "code = 90", id="sarama", marks=installed(GO)),
+    pytest.param(program(pathlib.Path(GO, "sarama-transactions")), "a newer producer", id="sarama", marks=installed(GO)),
     pytest.param(program("env", f"NODE_PATH={MODULES}", "node", SOURCES / "js" / "kafkajs-transactions.js"),
                  "INVALID_PRODUCER_EPOCH", id="kafkajs", marks=installed(JS)),
     pytest.param(program(RUST), "fenced", id="rdkafka", marks=[installed(RUST), pytest.mark.runs("millrace-compat")]),
