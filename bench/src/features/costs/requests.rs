@@ -31,8 +31,11 @@ use crate::{
 pub(super) const LATEST: i64 = -1;
 pub(super) const EARLIEST_LOCAL: i64 = -4;
 pub(super) const LATEST_TIERED: i64 = -5;
-/// Produce requests in flight. Their responses must fit into the socket's buffers.
-const IN_FLIGHT: u32 = 32;
+/// Produce requests in flight, at most.
+const IN_FLIGHT: usize = 32;
+/// Batches in flight, unless one request has more. Their responses must fit into the socket's buffers, or the broker
+/// stops reading while the harness still writes.
+const BATCHES_IN_FLIGHT: usize = 2_000;
 /// The default limit of Kafka's clients.
 const REQUEST_BYTES: usize = 1 << 20;
 /// Records in a batch of [`write_megabytes`].
@@ -83,6 +86,7 @@ pub(super) fn lone_record() -> Bytes {
 pub(super) struct Appender {
     stream: TcpStream,
     request: Bytes,
+    in_flight: u32,
 }
 
 impl Appender {
@@ -95,6 +99,7 @@ impl Appender {
                 all.push(Self {
                     stream: wire::connect(&leader)?,
                     request: wire::produce(topic, -1, batches.collect())?,
+                    in_flight: (BATCHES_IN_FLIGHT / some.len()).clamp(1, IN_FLIGHT) as u32,
                 });
             }
         }
@@ -106,6 +111,7 @@ impl Appender {
         Ok(Self {
             stream: wire::connect(&first_leader(address, topic)?)?,
             request: wire::produce(topic, -1, vec![(0, lone_record())])?,
+            in_flight: IN_FLIGHT as u32,
         })
     }
 
@@ -113,7 +119,7 @@ impl Appender {
     pub(super) fn append(&mut self, count: u32) -> Outcome<()> {
         let mut sent = 0;
         for acknowledged in 0..count {
-            while sent < count.min(acknowledged + IN_FLIGHT) {
+            while sent < count.min(acknowledged + self.in_flight) {
                 self.stream.write_all(&self.request)?;
                 sent += 1;
             }
