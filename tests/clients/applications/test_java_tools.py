@@ -32,8 +32,8 @@ def test_topics_are_created_described_altered_and_deleted(server):
     assert "PartitionCount: 4" in described and "retention.ms=60000" in described, described
     run(TOOLS + "TopicCommand", *server, "--alter", "--topic", topic, "--partitions", "6")
     assert run(TOOLS + "TopicCommand", *server, "--describe", "--topic", topic).count("Leader: 0") == 6
-    run("org.apache.kafka.tools.ConfigCommand", *server, "--alter", "--topic", topic, "--add-config", "flush.messages=100")
-    assert "flush.messages=100" in run("org.apache.kafka.tools.ConfigCommand", *server, "--describe", "--topic", topic)
+    run(TOOLS + "ConfigCommand", *server, "--alter", "--topic", topic, "--add-config", "flush.messages=100")
+    assert "flush.messages=100" in run(TOOLS + "ConfigCommand", *server, "--describe", "--topic", topic)
     run(TOOLS + "TopicCommand", *server, "--delete", "--topic", topic)
     assert topic not in run(TOOLS + "TopicCommand", *server, "--list")
 

@@ -15,7 +15,7 @@ from timing import limit, wait
 
 CLASSES = {
     "kafka-topics": TOOLS + "TopicCommand",
-    "kafka-configs": "org.apache.kafka.tools.ConfigCommand",
+    "kafka-configs": TOOLS + "ConfigCommand",
     "kafka-console-producer": TOOLS + "ConsoleProducer",
     "kafka-console-consumer": TOOLS + "consumer.ConsoleConsumer",
     "kafka-broker-api-versions": TOOLS + "BrokerApiVersionsCommand",

@@ -10,7 +10,7 @@ from confluent_kafka import KafkaError, KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 from frozen_folders import AUTHORIZER, NEWEST_LEVEL, PREVIOUS, PREVIOUS_LEVEL, needs_previous
 from group_requests import GroupClient, Member
-from kafka_tools import needs_java
+from kafka_tools import TOOLS, needs_java
 from kafka_tools import run as java
 from logins import ADMIN, client, command_config, start
 from timing import wait
@@ -161,7 +161,7 @@ def test_two_changes_at_once_copy_no_records_to_a_users_own_topic(make_broker, t
 def test_kafkas_tool_finds_groups_by_their_settings(broker):
     run(broker, "config", "set", "group", "listed", "share.isolation.level=read_committed")
     server = ["--bootstrap-server", broker.bootstrap]
-    described = java("org.apache.kafka.tools.ConfigCommand", *server, "--entity-type", "groups", "--describe")
+    described = java(TOOLS + "ConfigCommand", *server, "--entity-type", "groups", "--describe")
     assert re.search(r"listed.*\n.*DYNAMIC_GROUP_CONFIG:share.isolation.level=read_committed", described), described
 
 

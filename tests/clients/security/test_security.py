@@ -760,11 +760,11 @@ ssl.truststore.location={certificates / "ca.pem"}
         return "--command-config", str(path)
 
     admin = config("admin", "admin:secret", "SCRAM-SHA-256")
-    java.run("org.apache.kafka.tools.ConfigCommand", *server, *admin, "--alter", "--entity-type", "users", "--entity-name", "carol",
+    java.run(java.TOOLS + "ConfigCommand", *server, *admin, "--alter", "--entity-type", "users", "--entity-name", "carol",
              "--add-config", "SCRAM-SHA-512=[iterations=8192,password=c]")
-    java.run("org.apache.kafka.tools.ConfigCommand", *server, *admin, "--alter", "--entity-type", "users", "--entity-name", "carol",
+    java.run(java.TOOLS + "ConfigCommand", *server, *admin, "--alter", "--entity-type", "users", "--entity-name", "carol",
              "--add-config", "producer_byte_rate=1000000")
-    described = java.run("org.apache.kafka.tools.ConfigCommand", *server, *admin, "--describe", "--entity-type", "users", "--entity-name", "carol")
+    described = java.run(java.TOOLS + "ConfigCommand", *server, *admin, "--describe", "--entity-type", "users", "--entity-name", "carol")
     assert "SCRAM-SHA-512=iterations=8192" in described and "producer_byte_rate=1000000.0" in described, described
     java.run(java.TOOLS + "TopicCommand", *server, *admin, "--create", "--topic", "t")
     java.run("org.apache.kafka.tools.AclCommand", *server, *admin, "--add", "--allow-principal", "User:carol", "--producer", "--topic", "t")

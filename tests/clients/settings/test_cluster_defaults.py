@@ -9,7 +9,7 @@ from compacted import PROMPT, latest, read, versions, wait_for, write
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, ResourceType
 from conftest import Broker
-from kafka_tools import needs_java
+from kafka_tools import TOOLS, needs_java
 from kafka_tools import run as java
 from timing import wait
 
@@ -55,7 +55,7 @@ def outcome(served, topic, value=b"x", partition=0):
 @needs_java
 def test_kafkas_tool_changes_the_retention_of_topics_without_their_own(broker, admin):
     def configs(*arguments):
-        return java("org.apache.kafka.tools.ConfigCommand", "--bootstrap-server", broker.bootstrap, *arguments)
+        return java(TOOLS + "ConfigCommand", "--bootstrap-server", broker.bootstrap, *arguments)
 
     # Consecutive topics are on different shards.
     plain, with_other, own = configured_topic(admin), configured_topic(admin, segment_ms="1h"), configured_topic(admin, retention_ms="1d")
