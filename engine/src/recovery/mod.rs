@@ -58,7 +58,7 @@ use crate::{
     config::ShardConfig,
     device::Share,
     error::StorageError,
-    format::batch::Batch,
+    format::{batch::Batch, layout::BLOCK},
     host::{Host, HostFile},
     journal::{Position, pending_extents, replay, tally},
     log::LogState,
@@ -416,8 +416,17 @@ async fn write<H: Host>(
     let mut touched = Vec::new();
     for run in segment::runs(batches) {
         let base = run[0].header.segment_base;
-        let file = files.get(key, base, missing).await?;
         let path = segment_path(files.logs(), &key, base);
+        let position = run[0].header.segment_position;
+        if position == 0 || !position.is_multiple_of(BLOCK) {
+            let offset = run[0].header.base_offset;
+            return Err(StorageError::Corrupt {
+                path,
+                position,
+                reason: format!("the journal places offset {offset} here, where no write can begin"),
+            });
+        }
+        let file = files.get(key, base, missing).await?;
         segment::write_run(host, &file, &path, run, None).await?;
         if touched.last().is_none_or(|(b, _, _)| *b != base) {
             touched.push((base, file, path));

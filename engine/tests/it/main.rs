@@ -14,6 +14,7 @@ mod erasure;
 mod file_reaper;
 mod forged_records;
 mod golden;
+mod impossible_records;
 mod indexes;
 #[path = "../../runtime/tests/support/drivers.rs"]
 mod io_drivers;
