@@ -11,12 +11,13 @@ use millrace_engine::{
     host::Host,
     kafka_batch,
     log::{LogConfig, LogState},
+    recovery,
     shard::{Partition, Sender, Shard, ShardConfig},
     sync::concurrently,
 };
 
 use crate::common::{
-    append, config, key,
+    append, config, key, recover,
     timed::{MS, batch, run},
 };
 
@@ -308,6 +309,26 @@ fn no_shard_starves_and_urgent_shards_and_metadata_never_wait() {
             "{urgent:?}, {in_turn:?}"
         );
     });
+}
+
+#[test]
+fn a_batch_that_need_not_wait_is_not_acknowledged_before_the_backlog_of_its_topic() {
+    let (disk, acknowledged) = run(async |host| {
+        recovery::recover(&host, &config(0, 0), 1).await.expect("a new folder");
+        let node = Node::open(&host, 1, Some(Device::new(1, JournalPlace::default())), 24 << 20).await;
+        host.limit_bytes(20_000_000, 0);
+        // The shard finds out that the disk is slow.
+        node.produce(LIBRDKAFKA, 4 << 20).await;
+        let bulk = batch(LIBRDKAFKA.batch_bytes);
+        for _ in 0..200 {
+            node.send(0, &bulk).await;
+        }
+        node.shard(0).set_urgent(true);
+        let last = append(node.shard(0), 0, b"x").await.expect("durable");
+        (host.after_power_cut(&mut SimRng::new(1)), last + 1)
+    });
+    let recovered = recover(&disk, 1, "a power cut after the last acknowledgement");
+    assert_eq!(recovered.partitions[0].log_end(), acknowledged);
 }
 
 #[test]

@@ -243,6 +243,66 @@ fn a_truncation_that_is_written_to_the_journal_again_removes_nothing_more() {
 }
 
 #[test]
+fn a_deletion_of_all_records_keeps_the_segment_that_a_truncation_has_begun() {
+    let host = SimHost::new();
+    let appended = host.run(async {
+        let shard = open(&host).await.expect("opens");
+        let partition = shard.partition(&key(0)).expect("added");
+        let to = append_sized(&shard, 1, 100).await;
+        let log_end = append_sized(&shard, 1, 100).await;
+        partition.wait_durable(log_end).await.expect("healthy");
+        shard.truncate(&partition, to).await.expect("truncated");
+        shard.advance_high_watermark(&partition, to);
+        // Before the log start has moved, the empty segment gets a batch, and write-back runs.
+        let meanwhile = async {
+            let log_end = append_sized(&shard, 2, 20_000).await;
+            let bases = partition.with_state(|state| Vec::from_iter(state.segments().iter().map(|s| s.base)));
+            assert_eq!(bases, [Offset(0), to]);
+            shard.flush_all().await.expect("written");
+            log_end
+        };
+        let (deleted, log_end) = future::zip(shard.delete_records(&partition, to), meanwhile).await;
+        assert_eq!(deleted.expect("deleted"), to);
+        partition.wait_durable(log_end).await.expect("healthy");
+        let appended = shard.batches_from(key(0), to, 1).await.expect("read").remove(0);
+        shard.close().await.expect("written");
+        appended
+    });
+    let (appended, after) = (appended.expect("ends"), host.after_kill());
+    let base = appended.header.base_offset;
+    let model = Model {
+        history: vec![(base, 2, appended.payload)],
+        start: base,
+        durable: base + 1,
+        before: None,
+    };
+    let checked = after.run(async { check(&open(&after).await.expect("opens"), &model, "after a restart").await });
+    checked.expect("ends");
+}
+
+#[test]
+fn a_restart_at_no_offset_is_refused_and_the_log_stays() {
+    for at in [Offset(-1), Offset(i64::MIN), Offset::MAX] {
+        let host = SimHost::new();
+        let refused = host.run(async {
+            let shard = open(&host).await.expect("opens");
+            let partition = shard.partition(&key(0)).expect("added");
+            let log_end = append_sized(&shard, 1, 100).await;
+            partition.wait_durable(log_end).await.expect("healthy");
+            let refused = shard.restart_at(&partition, at).await;
+            assert!(partition.check_healthy().is_err(), "{at}");
+            refused
+        });
+        assert!(
+            matches!(refused, Some(Err(StorageError::Offline { .. }))),
+            "{at}: {refused:?}"
+        );
+        let log = recover(&host.after_kill(), 1, at).partitions.remove(0);
+        assert_eq!((log.log_start(), log.log_end()), (Offset(0), Offset(1)));
+    }
+}
+
+#[test]
 fn a_read_that_meets_a_truncation_gives_each_batch_once() {
     let host = SimHost::new();
     host.run(async {

@@ -3,6 +3,7 @@
 use std::{path::Path, sync::Arc};
 
 use millrace_engine::{
+    StorageError,
     device::{Device, Share},
     disk::sim::Fault,
     format::{
@@ -11,6 +12,7 @@ use millrace_engine::{
     },
     journal::Position,
     kafka_batch::Outcome::{Abort, Commit},
+    log::{EpochCache, ProducerStates},
     recovery::checkpoint::{self, Captured, Name},
     segment::index::SegmentIndex,
     shard::Sender,
@@ -77,6 +79,55 @@ fn checkpoint_2() {
         (&state.transactions, &state.producers)
     );
     assert_eq!(log.producers.coordinator_epoch_of(42), Some(5));
+}
+
+#[test]
+fn a_checkpoint_whose_transactions_share_a_first_offset_is_refused() {
+    // Offsets that no other bytes of the file equal.
+    const FIRST: Offset = Offset(0x0123_4567_89ab);
+    let mut state = LogState::restore(
+        key(0),
+        FIRST,
+        FIRST,
+        EpochCache::default(),
+        ProducerStates::default(),
+        Vec::new(),
+    );
+    for producer in [1, 2] {
+        let (info, payload) = transactional((producer, 0, 0), 10).remove(0);
+        state.assign(&mut BatchHeader::for_kafka(key(0), &info, &payload), &LOG, 0, false);
+    }
+    let (dir, name) = (Path::new("/data/checkpoint"), Name::Base { incarnation: 1 });
+    let (host, path) = (SimHost::new(), dir.join(name.file()));
+    let captured = vec![Arc::new(Captured::of(&state))];
+    let stored = host.run(checkpoint::store(
+        &host,
+        Share::Whole,
+        dir,
+        name,
+        Position::START,
+        1,
+        captured,
+    ));
+    stored.expect("ends").expect("stored");
+
+    // Behind the header block: the archive's length, its checksum, four zeros, and the archive.
+    let mut bytes = host.contents(&path);
+    let (prefix, rest) = bytes[BLOCK as usize..].split_at_mut(16);
+    let archive = &mut rest[..u64::from_le_bytes(*prefix.first_chunk().expect("a length")) as usize];
+    for word in archive.as_chunks_mut().0 {
+        if *word == (FIRST + 1).0.to_le_bytes() {
+            *word = FIRST.0.to_le_bytes();
+        }
+    }
+    prefix[8..12].copy_from_slice(&crc32c::crc32c(archive).to_le_bytes());
+
+    let host = on_a_new_disk(&path, &bytes);
+    let refused = host.run(checkpoint::load(&host, dir)).expect("ends");
+    let Err(StorageError::Corrupt { reason, .. }) = refused else {
+        panic!("{refused:?}");
+    };
+    assert!(reason.contains("transactions are out of order"), "{reason}");
 }
 
 #[test]
