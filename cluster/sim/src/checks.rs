@@ -156,8 +156,27 @@ impl World {
         Ok(())
     }
 
+    /// Fails if the latest leader would report an end that consumers have already passed.
+    fn check_reported_end(&self) -> Result<(), String> {
+        if let Some(leader) = self.leader()
+            && let replica = &self.nodes[leader].replica
+            && replica.check_end_known().is_ok()
+            && let Some(end) = replica.high_watermark()
+            && let Some((seen, _)) = self.visible.range(end..).next_back()
+        {
+            return Err(self.fail(format!(
+                "offset {seen} was seen, and leader {leader} reports the end {end}"
+            )));
+        }
+        Ok(())
+    }
+
     pub(super) fn check(&mut self) -> Result<(), String> {
         self.check_isr()?;
+        // It would find several planted bugs before the checks that they are meant to prove.
+        if self.bug == Bug::None {
+            self.check_reported_end()?;
+        }
         for node in 0..self.nodes.len() {
             let n = &mut self.nodes[node];
             if !n.leads() {

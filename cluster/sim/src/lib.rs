@@ -9,13 +9,14 @@
 //! replicas are eligible. Replicas are reassigned, or removed and taken on again at once; consumers
 //! pause and return; idle producers are forgotten. Then the faults end, and everything has to make
 //! progress. From seed [`MAJORITY_SEEDS`] on, every odd one commits at a majority most of the time.
+//! With every third seed, leaders leave stragglers behind while the faults last.
 //!
 //! Checked after every step:
 //!
 //! 1. A record that was acknowledged with acks=all is at its offset in the log of every later
 //!    leader, and of whoever joins the ISR later.
 //! 2. Consumers never see two values at one offset, and a leader's high watermark is at most its
-//!    log end.
+//!    log end. The latest leader reports no end below what consumers have seen.
 //! 3. Two nodes never lead under one epoch.
 //! 4. No follower is told to truncate below its high watermark.
 //! 5. Every coordinator knows each acknowledged offset commit, or a later one. No member commits in
@@ -61,6 +62,8 @@ const MIN_INSYNC: usize = 2;
 const SESSION_MS: i64 = 100;
 /// Time without catching up after which a follower leaves the ISR.
 const LAG_MS: i64 = 150;
+/// Time behind the other replicas after which a follower is a straggler: a delay of two messages can be longer.
+const STRAGGLER_MS: i64 = 20;
 /// [`Timing::gap_grace_ms`](millrace_cluster::replica::Timing): longer than any message of a
 /// producer is on its way.
 const GAP_GRACE_MS: i64 = 450;
@@ -108,6 +111,8 @@ pub struct HistoryCounts {
     pub elections: usize,
     /// Truncations of a follower's log.
     pub truncations: usize,
+    /// Proposals of an ISR without a straggler that was in sync.
+    pub stragglers: usize,
     /// Acknowledged deletions of records.
     pub deletions: usize,
     /// Acknowledged offset commits.
@@ -163,6 +168,7 @@ struct World {
     faults: bool,
     /// Whether `commit.quorum` is `majority`; `None` if it never is.
     at_majority: Option<bool>,
+    finds_stragglers: bool,
     outcome: HistoryCounts,
     logger: Option<Logger>,
 }
@@ -260,6 +266,7 @@ impl World {
             producers: Producers::new(2),
             faults: true,
             at_majority,
+            finds_stragglers: seed.is_multiple_of(3),
             outcome: HistoryCounts::default(),
             logger,
         };

@@ -8,10 +8,10 @@ use millrace_engine::{
     recovery::high_watermark_checkpoint::HighWatermarkCheckpoint,
 };
 
-use super::{GAP_GRACE_MS, LAG_MS, groups::Coordinating};
+use super::{GAP_GRACE_MS, LAG_MS, STRAGGLER_MS, groups::Coordinating};
 use millrace_cluster::{
     metadata::{NodeId, PartitionImage},
-    replica::{Answer, CommitRule, Replica, Request, Timing, follower::FollowerLog},
+    replica::{Answer, CommitRule, Replica, Request, Stragglers, Timing, follower::FollowerLog},
 };
 
 /// xorshift64*.
@@ -54,6 +54,7 @@ pub(super) struct Node {
     pub checked: Offset,
     /// The state machine that brokers run.
     pub replica: Replica,
+    pub stragglers: Stragglers,
     /// Committed metadata on its way to the node, and when it arrives.
     pub metadata: VecDeque<(i64, PartitionImage, CommitRule)>,
     /// The metadata that has arrived last.
@@ -85,6 +86,7 @@ impl Node {
             checkpoint: None,
             checked: Offset(0),
             replica: replica(id),
+            stragglers: Stragglers::new(STRAGGLER_MS),
             metadata: VecDeque::new(),
             image: PartitionImage::default(),
             started: 0,
@@ -135,6 +137,7 @@ impl Node {
         self.up = false;
         self.high_watermark = self.log_start;
         self.replica = replica(self.id);
+        self.stragglers = Stragglers::new(STRAGGLER_MS);
         self.metadata.clear();
         self.appends.clear();
         self.starting = None;

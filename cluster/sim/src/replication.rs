@@ -10,11 +10,19 @@ use millrace_cluster::{
     controller::brokers::{self, IsrChange},
     metadata::NodeId,
     replica::{
-        Answer, Next, Request, Stragglers,
+        Answer, Leader, Next, Request, Stragglers,
         follower::{self, Decision, LastStatus},
         message::{FollowerStatus, Order},
     },
 };
+
+/// Begins a round of proposals, and returns the followers that are late.
+fn find_stragglers(leader: &Leader, stragglers: &mut Stragglers, now: i64) -> Vec<NodeId> {
+    if let Some(deadline_ms) = leader.straggler_deadline_ms(stragglers) {
+        (leader.followers_behind()).for_each(|follower| stragglers.note_awaited(follower, deadline_ms, now));
+    }
+    stragglers.look(false, now).stragglers.into_keys().collect()
+}
 
 impl World {
     pub(super) fn send(&mut self, from: usize, to: usize, message: Message) {
@@ -94,7 +102,15 @@ impl World {
         };
         leader.local(log_start, log_end, durable);
         let is_settled = leader.is_settled();
-        let proposal = leader.isr_proposal(&Stragglers::default(), now, |other| brokers::incarnation(image, other));
+        // A straggler's quiet period would outlast the time that a history has for recovery.
+        let (stragglers, found) = match self.finds_stragglers && self.faults {
+            true => {
+                let found = find_stragglers(leader, &mut n.stragglers, now);
+                (&n.stragglers, found)
+            }
+            false => (&Stragglers::default(), Vec::new()),
+        };
+        let proposal = leader.isr_proposal(stragglers, now, |other| brokers::incarnation(image, other));
         let slack = leader.proposed_slack();
         n.publish();
         if bug == Bug::HighWatermarkEarly {
@@ -106,6 +122,7 @@ impl World {
         if is_settled {
             return Err(self.fail(format!("leader {node} is settled, and proposes {proposal:?}")));
         }
+        self.outcome.stragglers += usize::from(found.iter().any(|node| !proposal.nodes().contains(node)));
         let change = IsrChange::new((TOPIC, 0), epoch, proposal);
         let records = brokers::alter_isr(&self.image, NodeId(node as i32), [(&change, slack)]);
         let refused = records.is_empty();

@@ -31,13 +31,14 @@ fn histories(seeds: impl Iterator<Item = u64> + Clone + Sync) -> Vec<HistoryCoun
 #[test]
 fn nothing_acknowledged_is_lost_in_any_history() {
     let (mut acknowledged, mut elections, mut truncations, mut commits) = (0, 0, 0, 0);
-    let (mut duplicates, mut renumberings, mut deletions) = (0, 0, 0);
+    let (mut duplicates, mut renumberings, mut deletions, mut stragglers) = (0, 0, 0, 0);
     for outcome in histories(1..=1_500) {
         acknowledged += outcome.acknowledged;
         elections += outcome.elections;
         truncations += outcome.truncations;
         commits += outcome.commits;
         deletions += outcome.deletions;
+        stragglers += outcome.stragglers;
         duplicates += outcome.duplicates;
         renumberings += outcome.renumberings;
     }
@@ -47,6 +48,7 @@ fn nothing_acknowledged_is_lost_in_any_history() {
         "{acknowledged} {elections} {truncations} {commits}"
     );
     assert!(duplicates > 4_000 && deletions > 40_000, "{duplicates} {deletions}");
+    assert!(stragglers > 150, "{stragglers}");
     assert_eq!(renumberings, 0, "nobody is told of a gap that closes by itself");
 }
 

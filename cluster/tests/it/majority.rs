@@ -160,6 +160,18 @@ fn the_eligible_replicas_count_until_the_isr_has_all_that_may_be_committed() {
 }
 
 #[test]
+fn an_eligible_replica_that_lacks_a_record_uses_up_the_slack() {
+    // Node 4 was fenced before the slack had grown for it. The ISR alone could do without the leader's disk.
+    let image = partition(&[0, 1, 2, 3], &[4]);
+    let ends = [(1, END), (2, END), (3, END), (4, END)];
+    let mut elected = Elected::serving(&image, CommitRule::new(1, true), &ends);
+    assert_eq!([1, 2, 3].map(|node| elected.durable(node, 200)), [END; 3]);
+    assert_eq!(elected.durable(4, 150), 150);
+    elected.leader().local(Offset(0), Offset(200), Offset(200));
+    assert_eq!(elected.leader().high_watermark(), Offset(200));
+}
+
+#[test]
 fn uploads_wait_for_every_replica_that_could_be_elected() {
     let rule = CommitRule::new(2, true);
     let ends = [(1, END), (2, END), (3, END), (4, 80)];
