@@ -12,7 +12,7 @@ use super::{
     slow_nodes::{default_timeouts, with_default_timeouts},
     steps::{first_partition, freeze, latest_offset, leader, poll, recover, topic_on},
 };
-use crate::{cluster::NODES, node::key, plan::Plan};
+use crate::{cluster::NODES, node::key, plan::Plan, world::World};
 
 /// Time in which brokers adapt to their links, ms.
 const SETTLING_MS: i64 = 8_000;
@@ -98,6 +98,39 @@ fn a_broker_that_is_too_far_for_any_lease_hands_over_until_it_gets_one() {
         (Ok(0), version)
     );
     recover(scene);
+}
+
+#[test]
+fn a_broker_whose_resignation_is_lost_takes_no_lease_until_it_has_repeated_it() {
+    let mut longest_ms = 0;
+    for seed in 1..=4 {
+        // There are no long leases.
+        let scene = &mut Scene::new(default_timeouts(seed).set("broker.session.timeout.ms", 900));
+        let far = (scene.cluster.quorum_leader() + 1) % NODES;
+        let has_lease = |world: &World| world.cluster.serving(far).expect("it runs").context.has_lease();
+        scene.cluster.network.delay(far, 400);
+        scene.until("the lease ends", |world| !has_lease(world));
+        poll(scene, "it resigns", |scene| {
+            !scene.logged(far, "gets no lease").is_empty()
+        });
+        // The proposal is still on its way, and most cuts lose it. The quorum then confirms renewals again.
+        scene.cluster.network.heal();
+        scene.cluster.network.cut_for(far, scene.cluster.quorum_leader(), 0);
+        let began = scene.now;
+        scene.until("it knows that it is fenced", |world| {
+            let member = world.cluster.member(far).expect("it runs");
+            let is_active = (member.coordinator().controller.quorum).with(|q| q.image().is_active(NodeId(far as i32)));
+            assert!(
+                !is_active || !has_lease(world),
+                "seed {seed}: a lease at {} ms",
+                world.now
+            );
+            !is_active
+        });
+        longest_ms = longest_ms.max(scene.now - began);
+        recover(scene);
+    }
+    assert!(longest_ms > 800, "no proposal was repeated: {longest_ms} ms");
 }
 
 #[test]
