@@ -3,7 +3,10 @@
 //! Neither wait is stored. The next leader begins a backoff again from the stored delivery count, and computes the delay
 //! from the records' timestamps. Delayed records stay in the log, so they cost one deadline however many they are.
 
+use std::time::Duration;
+
 use millrace_engine::Offset;
+use millrace_wire::backoff::Backoff;
 
 use super::{
     SharePartition, Supply,
@@ -34,8 +37,12 @@ impl Waits {
     }
 
     fn backoff_after(&self, delivery_count: i16) -> i64 {
-        let doubled = self.backoff_ms.saturating_mul(1 << (delivery_count - 1).clamp(0, 62));
-        doubled.min(self.backoff_max_ms).max(self.backoff_ms)
+        let duration = |ms: i64| Duration::from_millis(ms.try_into().unwrap_or(0));
+        let shortest = duration(self.backoff_ms);
+        let backoff = Backoff::new(shortest, duration(self.backoff_max_ms).max(shortest));
+        let earlier_failures = u32::try_from(delivery_count - 1).unwrap_or(0);
+        let pause_ms = backoff.pause(earlier_failures).as_millis();
+        pause_ms.try_into().expect("it is at most one of the settings")
     }
 
     /// The state of a record whose delivery with this number has just failed.

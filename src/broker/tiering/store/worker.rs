@@ -13,6 +13,7 @@ use std::{
 
 use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
+use millrace_net::backoff::Backoff;
 use millrace_settings::{
     ConfigError, StaticSettings,
     object_store::{StoreLocation, URL},
@@ -46,8 +47,9 @@ const TRANSFER_BASE: Duration = Duration::from_secs(10);
 const TRANSFER_BYTES_PER_SECOND: u64 = 512 << 10;
 /// Time for a listing, which has a page for each 1,000 objects, and for a deletion.
 const BULK_MAX: Duration = Duration::from_secs(60);
-/// Pauses before the second and third attempt.
-const BACKOFF: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(400)];
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(400));
+/// Further attempts after the first.
+const RETRIES_MAX: u32 = 2;
 /// A request that has taken this long is not tried again.
 const RETRY_WITHIN: Duration = Duration::from_secs(5);
 
@@ -210,7 +212,8 @@ async fn blocking<T: Send + 'static>(turn: OwnedSemaphorePermit, call: impl FnOn
 
 /// All requests are idempotent.
 async fn retrying<T, F: Future<Output = Result<T, StoreFailure>>>(attempt: impl Fn() -> F) -> Result<T, StoreFailure> {
-    let (start, mut pauses) = (Instant::now(), BACKOFF.into_iter());
+    let start = Instant::now();
+    let mut pauses = (0..RETRIES_MAX).map(|earlier_failures| PAUSES.pause(earlier_failures));
     loop {
         let pause = match (attempt().await, pauses.next()) {
             (Err(StoreFailure::Passing(_)), Some(pause)) if start.elapsed() < RETRY_WITHIN => pause,
