@@ -12,7 +12,7 @@ use millrace_broker::{
     kafka::limits::connection_counts::ConnectionCounts,
     shard::view::View,
 };
-use millrace_cluster::{health::PartitionHealth, survival::Survival};
+use millrace_cluster::{health::PartitionCounts, survival::Survival};
 use millrace_cluster::{metadata::NodeId, survival::Conditions};
 use millrace_engine::{PartitionMap, format::layout, shard::Traffic};
 use millrace_net::{kafka::errors::ResponseError, quic::PathStats};
@@ -281,15 +281,13 @@ fn peers(page: &mut Page, reports: &Reports) {
 /// Metrics of the whole cluster, which every node reports as it knows them.
 fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
     let view = &coordinator.view;
-    let mut offline = 0;
-    let mut under_replicated = 0;
-    let mut led = 0;
-    for (topic, index, partition) in view.image.partitions() {
-        let health = PartitionHealth::of(&view.image, (topic, index, partition));
-        offline += u32::from(health.is_offline());
-        under_replicated += u32::from(health.is_under_replicated());
-        led += u32::from(partition.leader == Some(view.me));
-    }
+    let PartitionCounts {
+        offline,
+        under_replicated,
+        ..
+    } = PartitionCounts::of(&view.image, view.image.partitions());
+    let leaders = view.image.partitions().map(|(_, _, partition)| partition.leader);
+    let led = leaders.filter(|leader| *leader == Some(view.me)).count();
     let (all, active) = (view.image.brokers().count(), view.image.active().count());
     let brokers = [("active", active), ("fenced", all - active)];
     let brokers = brokers.map(|(state, count)| (vec![("state", state.to_owned())], count as f64));
@@ -320,19 +318,19 @@ fn cluster(page: &mut Page, coordinator: &CoordinatorReport) {
         "millrace_cluster_offline_partitions",
         "Partitions without a leader, or whose leader waits for other replicas.",
         None,
-        one(f64::from(offline)),
+        one(offline as f64),
     );
     page.gauges(
         "millrace_cluster_under_replicated_partitions",
         "Partitions with too few replicas in sync. Those that a reassignment adds are not missed.",
         None,
-        one(f64::from(under_replicated)),
+        one(under_replicated as f64),
     );
     page.gauges(
         "millrace_led_partitions",
         "Partitions that this broker leads.",
         None,
-        one(f64::from(led)),
+        one(led as f64),
     );
     page.gauges(
         "millrace_slow_disk",

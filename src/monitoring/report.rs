@@ -6,6 +6,7 @@ use hdrhistogram::Histogram;
 use millrace_broker::{
     kafka::{
         common::{
+            health::ClusterProblem,
             set_aside::Listing,
             survival,
             usage::{self, LimitUsage},
@@ -26,7 +27,7 @@ use millrace_broker::{
     },
     tiering,
 };
-use millrace_cluster::{controller::slow_disks, health::ClusterProblem, metadata::NodeId, transaction::Totals};
+use millrace_cluster::{controller::slow_disks, metadata::NodeId, transaction::Totals};
 use millrace_engine::{
     Offset, PartitionKey,
     delays::Delays,

@@ -1,6 +1,11 @@
 //! What operators are told about a partition. The commands, the console and the metrics all ask here.
 
-use crate::metadata::{Image, PartitionOf};
+use serde::Serialize;
+
+use crate::{
+    controller::leadership::min_insync,
+    metadata::{Image, PartitionOf},
+};
 
 /// The facts by which a partition is judged. Brokers have them from their metadata, and commands from Kafka's requests.
 #[derive(Clone, Copy, Debug)]
@@ -44,6 +49,30 @@ impl PartitionHealth {
     #[must_use]
     pub fn is_under_min_isr(self, min_insync: usize) -> bool {
         self.is_served && self.in_sync_count < min_insync
+    }
+}
+
+/// The partitions that are not healthy, among some.
+#[derive(Clone, Copy, Default, Debug, Serialize)]
+pub struct PartitionCounts {
+    pub offline: usize,
+    pub under_replicated: usize,
+    /// Partitions with a leader that reject `acks=all`.
+    pub under_min_isr: usize,
+}
+
+impl PartitionCounts {
+    pub fn of<'a>(image: &Image, partitions: impl Iterator<Item = PartitionOf<'a>>) -> Self {
+        let mut counts = Self::default();
+        for (topic, index, partition) in partitions {
+            let health = PartitionHealth::of(image, (topic, index, partition));
+            counts.offline += usize::from(health.is_offline());
+            if health.is_under_replicated() {
+                counts.under_replicated += 1;
+                counts.under_min_isr += usize::from(health.is_under_min_isr(min_insync(image, topic, partition)));
+            }
+        }
+        counts
     }
 }
 

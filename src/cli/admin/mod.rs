@@ -2,9 +2,9 @@
 
 mod damage;
 mod draining;
-mod limits;
 mod moves;
 mod narrow;
+mod node_health;
 pub mod nodes;
 pub(crate) mod placement;
 mod reassignments;

@@ -2,11 +2,17 @@
 
 use std::{collections::BTreeMap, fmt, thread};
 
-use millrace_broker::kafka::common::survival::SurvivalQuery;
+use millrace_broker::{
+    kafka::common::{
+        health::{ClusterFacts, ClusterProblem},
+        survival::SurvivalQuery,
+    },
+    share::partitions::jobs::TopicJobs,
+};
 use millrace_client::requests::{ClientError, Connection, Target, terminal};
 use millrace_cluster::{
     controller::slow_disks::SLOW_DISK,
-    health::{ClusterProblem, PartitionHealth},
+    health::{PartitionCounts, PartitionHealth},
     metadata::NodeId,
     survival::Survival,
 };
@@ -15,8 +21,8 @@ use serde::Serialize;
 
 use super::{
     damage::{self, Damage, UncheckedNode},
-    limits::{self, NodeLimits},
     narrow::{self, NarrowPartition},
+    node_health::{self, NodeReports},
     reassignments,
     snapshot::{Snapshot, health, is_in_sync},
     upgrade::LevelRaise,
@@ -46,7 +52,9 @@ pub struct Status {
     #[serde(flatten)]
     damage: Damage,
     #[serde(flatten)]
-    limits: NodeLimits,
+    reports: NodeReports,
+    /// The sentences that the console shows too.
+    problems: Vec<String>,
     /// The feature level, and what waits for a higher one. `None` for Apache Kafka.
     features: Option<LevelRaise>,
     /// `None` if the broker is too old, or the user lacks the right.
@@ -193,15 +201,19 @@ impl Status {
         }
         let Snapshot { quorum, mut metadata } = snapshot;
         (metadata.brokers).retain(|broker| places.iter().any(|p| p.active && p.node.0 == broker.node_id));
-        let may_have_store = features.is_some();
         // A node that does not respond costs its timeout only once.
-        let (damage, limits, survives) = thread::scope(|scope| {
+        let (damage, mut reports, survives) = thread::scope(|scope| {
             let survives = scope.spawn(|| admin_command::send(&mut client, &SurvivalQuery {}));
-            let limits = scope.spawn(|| limits::find(target, &metadata.brokers, may_have_store));
+            let reports = scope.spawn(|| node_health::find(target, &metadata.brokers));
             let damage = damage::find(target, &metadata.brokers);
-            let limits = limits.join().expect("asking does not panic");
-            (damage, limits, survives.join().expect("asking does not panic"))
+            let reports = reports.join().expect("asking does not panic");
+            (damage, reports, survives.join().expect("asking does not panic"))
         });
+        // Damage is found with other rights, and also on nodes that give no report.
+        for replicas in damage.damaged.chunk_by(|one, next| one.node == next.node) {
+            let report = reports.by_node.entry(NodeId(replicas[0].node)).or_default();
+            report.offline.offline_replicas = report.offline.offline_replicas.max(replicas.len());
+        }
         let survives: Option<Survival> = survives?.ok();
         // A node names a leader that has just died, until it needs a response from it.
         let has_quorum = has_quorum && !survives.as_ref().is_some_and(Survival::lacks_quorum);
@@ -227,7 +239,7 @@ impl Status {
                 only_copies: only_copies.get(&node).copied().unwrap_or(0),
             }
         };
-        Ok(Self {
+        let mut status = Self {
             has_quorum,
             cluster_id: metadata.cluster_id.as_ref().map(ToString::to_string),
             nodes: nodes.into_iter().map(status_of).collect(),
@@ -237,10 +249,36 @@ impl Status {
             degraded,
             too_few_racks,
             damage,
-            limits,
+            reports,
+            problems: Vec::new(),
             features,
             survives,
-        })
+        };
+        status.problems = status.facts().problems().iter().map(ToString::to_string).collect();
+        Ok(status)
+    }
+
+    fn facts(&self) -> ClusterFacts<'_> {
+        let nodes_where = |holds: fn(&NodeStatus) -> bool| {
+            let nodes = self.nodes.iter().filter(|status| holds(status));
+            nodes.map(|status| NodeId(status.node)).collect()
+        };
+        let reports = &self.reports.by_node;
+        ClusterFacts {
+            has_quorum: self.has_quorum,
+            fenced: nodes_where(|status| status.address.is_none()),
+            slow_disks: nodes_where(|status| status.slow_disk),
+            partitions: PartitionCounts {
+                offline: self.offline,
+                under_replicated: self.under_replicated,
+                under_min_isr: reports.values().map(|report| report.under_min_isr).max().unwrap_or(0),
+            },
+            nodes: (reports
+                .iter()
+                .map(|(node, report)| (*node, (&report.offline, &report.notices))))
+            .collect(),
+            jobs: TopicJobs::merge(reports.values().flat_map(|report| &report.notices.jobs).cloned()),
+        }
     }
 
     /// Whether no drain is unfinished, and the cluster survives the loss of any node and any rack. `None` if the
@@ -250,16 +288,21 @@ impl Status {
         Some(self.survives.as_ref()?.is_safe() && !is_draining)
     }
 
-    /// Whether the quorum has no leader, a node is down, a partition is offline, a replica is
-    /// damaged, or records are set aside.
     #[must_use]
     pub(crate) fn is_degraded(&self) -> bool {
-        !self.has_quorum
-            || self.offline > 0
-            || !self.damage.damaged.is_empty()
-            || !self.limits.set_aside.is_empty()
-            || self.nodes.iter().any(|n| n.address.is_none())
+        self.facts().problems().iter().any(ClusterProblem::degrades)
     }
+}
+
+/// Whether the text names each node, partition or range that has this problem, and so needs no summary of it.
+fn is_itemized(problem: &ClusterProblem) -> bool {
+    matches!(
+        problem,
+        ClusterProblem::Down { .. }
+            | ClusterProblem::SetAside { .. }
+            | ClusterProblem::Offline { .. }
+            | ClusterProblem::UnderReplicated { .. }
+    )
 }
 
 /// A table for people.
@@ -282,16 +325,8 @@ impl fmt::Display for Status {
                 n.node, n.quorum, n.leaderships, n.replicas
             )?;
         }
-        if !self.has_quorum {
-            writeln!(
-                f,
-                "{}, so neither topics nor leaders can change: start voters until more than half of them run",
-                ClusterProblem::NoQuorum
-            )?;
-        }
-        for n in self.nodes.iter().filter(|n| n.slow_disk) {
-            let node = NodeId(n.node);
-            writeln!(f, "{}: check that disk", ClusterProblem::SlowDisk { node })?;
+        for problem in self.facts().problems().iter().filter(|problem| !is_itemized(problem)) {
+            writeln!(f, "{}", terminal::escaped(&problem.to_string()))?;
         }
         for n in self.nodes.iter().filter(|n| n.draining) {
             writeln!(f, "{}", n.describe_drain())?;
@@ -327,7 +362,7 @@ impl fmt::Display for Status {
         for UncheckedNode { node, reason } in &self.damage.unchecked {
             writeln!(f, "node {node} was not checked for damaged replicas: {reason}")?;
         }
-        write!(f, "{}", self.limits)?;
+        write!(f, "{}", self.reports)?;
         self.survives
             .iter()
             .try_for_each(|survival| write_survival(f, survival))?;

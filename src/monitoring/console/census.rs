@@ -3,8 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use millrace_cluster::{
-    controller::leadership::min_insync,
-    health::PartitionHealth,
+    health::PartitionCounts,
     metadata::{Broker, Image, NodeId, PartitionOf, TopicImage},
 };
 use serde::Serialize;
@@ -28,13 +27,14 @@ pub(super) struct Layout<'a> {
 
 impl<'a> Layout<'a> {
     pub(super) fn of(image: &Image, topic: &'a TopicImage) -> Self {
-        let health = || topic.enumerate().map(|partition| PartitionHealth::of(image, partition));
+        let counts = PartitionCounts::of(image, topic.enumerate());
+        let replica_counts = topic.partitions.iter().map(|partition| partition.replicas.len());
         Self {
             name: &topic.name,
             partitions: topic.partitions.len(),
-            replicas: health().map(|health| health.replica_count).max().unwrap_or(0),
-            offline: health().filter(|health| health.is_offline()).count(),
-            under_replicated: health().filter(|health| health.is_under_replicated()).count(),
+            replicas: replica_counts.max().unwrap_or(0),
+            offline: counts.offline,
+            under_replicated: counts.under_replicated,
         }
     }
 }
@@ -44,10 +44,8 @@ impl<'a> Layout<'a> {
 pub(super) struct Census {
     topics: usize,
     partitions: usize,
-    pub offline: usize,
-    pub under_replicated: usize,
-    /// Partitions with a leader that reject `acks=all`.
-    pub under_min_isr: usize,
+    #[serde(flatten)]
+    pub unhealthy: PartitionCounts,
     #[serde(skip)]
     leads: BTreeMap<NodeId, usize>,
     #[serde(skip)]
@@ -56,27 +54,24 @@ pub(super) struct Census {
 
 impl Census {
     pub(super) fn of<'a>(image: &Image, topics: impl Iterator<Item = &'a Arc<TopicImage>>) -> Self {
-        let mut census = Self::default();
-        for topic in topics {
-            census.topics += 1;
-            topic.enumerate().for_each(|partition| census.add(image, partition));
-        }
+        let topics = Vec::from_iter(topics);
+        let partitions = || topics.iter().flat_map(|topic| topic.enumerate());
+        let mut census = Self {
+            topics: topics.len(),
+            unhealthy: PartitionCounts::of(image, partitions()),
+            ..Self::default()
+        };
+        partitions().for_each(|partition| census.add(image, partition));
         census
     }
 
     fn add(&mut self, image: &Image, (topic, index, partition): PartitionOf<'_>) {
         self.partitions += 1;
-        let health = PartitionHealth::of(image, (topic, index, partition));
-        self.offline += usize::from(health.is_offline());
-        if let Some(leader) = partition.leader.filter(|_| health.is_served) {
+        if let Some(leader) = image.serving_leader((topic, index, partition)) {
             *self.leads.entry(leader).or_default() += 1;
         }
         for node in &partition.replicas {
             *self.replicas.entry(*node).or_default() += 1;
-        }
-        if health.is_under_replicated() {
-            self.under_replicated += 1;
-            self.under_min_isr += usize::from(health.is_under_min_isr(min_insync(image, topic, partition)));
         }
     }
 

@@ -2,13 +2,14 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
+use futures_lite::future::zip;
 use millrace_broker::{
     host::io_driver,
     kafka::{
         common::{
+            health::{ClusterFacts, NodeNotices, OfflineParts, ShardHealth, visible_jobs},
             set_aside::Listed,
             survival,
-            usage::{self, LimitUsage, NearLimit},
         },
         service::Service,
     },
@@ -17,7 +18,6 @@ use millrace_broker::{
 };
 use millrace_cluster::{
     controller::slow_disks,
-    health::ClusterProblem,
     metadata::{Broker, NodeId},
     survival::{Condition, Survival},
 };
@@ -31,13 +31,10 @@ use super::{
         query::Query,
         reply::{Reply, json},
     },
-    jobs,
     load::{self, CoreLoad},
     nodes::{Gathered, Unanswered},
     questions::Question,
     replicas::{self, Partial},
-    saturation::Saturation,
-    set_aside,
     viewer::Viewer,
 };
 use crate::process;
@@ -73,92 +70,35 @@ impl Process {
 pub(super) struct NodeSummary {
     process: Process,
     cores: usize,
-    /// Cores whose journal has failed, with the cause.
-    offline_cores: Vec<(usize, String)>,
-    /// Replicas whose log has failed, or has a damaged segment.
-    offline_replicas: usize,
+    #[serde(flatten)]
+    offline: OfflineParts,
     bytes: u64,
     load: Option<CoreLoad>,
-    /// The limits that are nearly reached.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    near_limits: Vec<LimitUsage>,
-    /// Why it cannot use the object store.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    store_problem: Option<String>,
-    /// Partitions whose uploads fail, if there are any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    upload_problems: Option<usize>,
-    /// Entries in the folder `set-aside`, if there are any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    set_aside: Option<usize>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    set_aside_entries: Vec<Listed>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    saturation: Option<Saturation>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    jobs: Vec<TopicJobs>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_disk_full: bool,
-}
-
-struct ShardSummary {
-    offline_cause: Option<String>,
-    limits: Vec<LimitUsage>,
-    store_problem: Option<String>,
-    is_disk_full: bool,
+    #[serde(flatten)]
+    notices: NodeNotices,
 }
 
 pub(super) async fn own_summary(console: &Console, viewer: &Viewer) -> Reply {
     let baseline = console.history.baseline();
-    let of_shards = console.on_shards(|service: Rc<Service>| async move {
-        ShardSummary {
-            offline_cause: service.context.engine.offline_cause(),
-            limits: usage::of_shard(&service),
-            store_problem: service.tiering().store_problem(),
-            is_disk_full: service.context.engine.is_disk_full(),
-        }
-    });
-    let of_shards = futures_lite::future::zip(
-        of_shards,
-        futures_lite::future::zip(jobs::of_node(console, viewer), set_aside::of_node(console, viewer)),
-    );
-    let ((all, saturation), (sample, (of_shards, (jobs, set_aside)))) = futures_lite::future::zip(
-        futures_lite::future::zip(replicas::all(console, &viewer.view), Saturation::of(console, viewer)),
-        futures_lite::future::zip(load::sample(console), of_shards),
-    )
-    .await;
+    let shards = console.on_shards(|service: Rc<Service>| ShardHealth::of(service));
+    let (all, (sample, shards)) = zip(replicas::all(console, &viewer.view), zip(load::sample(console), shards)).await;
     let all = all?;
-    let is_disk_full = of_shards.iter().flatten().any(|shard| shard.is_disk_full);
-    let limits = of_shards.iter().flatten().flat_map(|shard| &shard.limits);
-    let near_limits = usage::fullest(limits.filter(|row| row.is_near()).cloned());
-    let visible = || all.logs().filter(|(replica, _)| viewer.sees(&replica.key));
-    let store_problem = of_shards
-        .iter()
-        .flatten()
-        .find_map(|shard| shard.store_problem.as_deref());
-    let store_problem = store_problem.map(|problem| viewer.store_problem(problem).to_owned());
-    let failing = visible().filter_map(|(replica, _)| replica.tiering.as_ref()?.problem.as_ref());
-    let upload_problems = Some(failing.count()).filter(|count| *count > 0);
+    let visible = all.logs().filter(|(replica, _)| viewer.sees(&replica.key));
     all.answer(NodeSummary {
         process: Process::of(console),
         cores: sample.len(),
-        offline_cores: (of_shards
-            .into_iter()
-            .enumerate()
-            .filter_map(|(core, found)| Some((core, found?.offline_cause?))))
-        .collect(),
-        offline_replicas: visible().filter(|(_, log)| log.is_offline).count(),
-        bytes: visible().map(|(_, log)| log.bytes).sum(),
+        offline: OfflineParts::of(&shards, &viewer.view.image, viewer),
+        bytes: visible.map(|(_, log)| log.bytes).sum(),
         load: CoreLoad::between(&baseline, &sample),
-        near_limits,
-        store_problem,
-        upload_problems,
-        set_aside: Some(set_aside.count).filter(|count| *count > 0),
-        set_aside_entries: set_aside.entries,
-        saturation,
-        jobs,
-        is_disk_full,
+        notices: NodeNotices::of(&shards, &viewer.view.image, viewer),
     })
+}
+
+#[derive(Serialize)]
+struct SetAsideRow<'a> {
+    node: i32,
+    #[serde(flatten)]
+    listed: &'a Listed,
 }
 
 #[derive(Serialize)]
@@ -173,7 +113,7 @@ struct Overview<'a> {
     viewer: Identity<'a>,
     /// Sentences; none if the cluster is healthy.
     problems: Vec<String>,
-    set_aside: Vec<set_aside::SetAsideRow<'a>>,
+    set_aside: Vec<SetAsideRow<'a>>,
     survives: Survival,
     /// `survives` in one sentence.
     survival_summary: &'static str,
@@ -273,42 +213,11 @@ fn racks<'a>(nodes: &[NodeRow<'a>]) -> Vec<Rack<'a>> {
     racks.into_iter().map(|(name, nodes)| Rack { name, nodes }).collect()
 }
 
-/// "1 partition is …" or "2 partitions are …", unless there is none.
-fn counted(count: usize, noun: &str, state: &str) -> Option<String> {
-    match count {
-        0 => None,
-        1 => Some(format!("1 {noun} is {state}")),
-        _ => Some(format!("{count} {noun}s are {state}")),
-    }
-}
-
-fn storage_problems(census: &Census, summaries: &BTreeMap<NodeId, &NodeSummary>) -> Vec<String> {
-    let mut problems = Vec::new();
-    for (&node, summary) in summaries {
-        let cores = summary.offline_cores.iter();
-        problems.extend(cores.map(|(core, cause)| format!("core {core} of node {node} is offline: {cause}")));
-        problems.extend(counted(
-            summary.offline_replicas,
-            "replica",
-            &format!("damaged or offline on node {node}"),
-        ));
-        problems.extend(counted(
-            summary.set_aside.unwrap_or(0),
-            "offset range",
-            &format!("set aside on node {node}: see `millrace cluster status`"),
-        ));
-        problems.extend(match &summary.store_problem {
-            Some(cause) => Some(ClusterProblem::Store { node, cause }.to_string()),
-            None => counted(
-                summary.upload_problems.unwrap_or(0),
-                "partition",
-                &format!("failing to upload on node {node}"),
-            ),
-        });
-    }
-    problems.extend(counted(census.offline, "partition", "offline"));
-    problems.extend(counted(census.under_min_isr, "partition", "below min.insync.replicas"));
-    problems.extend(counted(census.under_replicated, "partition", "under-replicated"));
+/// The cluster's problems, after the nodes that are up and have not responded.
+fn problems(facts: &ClusterFacts, unanswered: &[Unanswered]) -> Vec<String> {
+    let silent = (unanswered.iter()).filter(|gap| !facts.fenced.contains(&NodeId(gap.node)));
+    let mut problems = Vec::from_iter(silent.map(|gap| gap.reason.clone()));
+    problems.extend(facts.problems().iter().map(ToString::to_string));
     problems
 }
 
@@ -323,8 +232,11 @@ async fn gather(console: &Rc<Console>, viewer: &Viewer) -> Rc<Gathered<Partial<N
 /// The jobs of a share group on all nodes that respond.
 pub(super) async fn jobs_of(console: &Rc<Console>, viewer: &Viewer, group: &str) -> Vec<TopicJobs> {
     let gathered = gather(console, viewer).await;
-    let reports = gathered.answers.iter().flat_map(|(_, answer)| &answer.found.jobs);
-    jobs::visible(viewer, reports.filter(|jobs| jobs.group == group).cloned())
+    let reports = gathered
+        .answers
+        .iter()
+        .flat_map(|(_, answer)| &answer.found.notices.jobs);
+    visible_jobs(reports.filter(|jobs| jobs.group == group), viewer)
 }
 
 pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Query) -> Reply {
@@ -352,36 +264,24 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
     let nodes: Vec<NodeRow> = view.image.brokers().map(row).collect();
     let load = CoreLoad::sum(summaries.values().filter_map(|summary| summary.load.as_ref()));
     let unanswered = gathered.gaps();
-    let mut problems: Vec<String> = unanswered.iter().map(|gap| gap.reason.clone()).collect();
-    // A node may respond although the cluster has fenced it: this one, or one that was up a second
-    // ago.
-    let fenced = nodes
-        .iter()
-        .filter(|node| node.state == "down" && node.version.is_some());
-    problems.extend(fenced.map(|node| format!("node {} is fenced", node.id)));
-    problems.extend(
-        quorum_leader
-            .is_none()
-            .then(|| format!("{}, so this page may be out of date", ClusterProblem::NoQuorum)),
-    );
-    let slow = slow_disks::brokers(&view.image).into_iter();
-    problems.extend(slow.map(|node| ClusterProblem::SlowDisk { node }.to_string()));
-    problems.extend(storage_problems(&census, &summaries));
-    for (node, summary) in &summaries {
-        problems.extend(summary.saturation.as_ref().map(|saturation| saturation.problem(*node)));
-    }
-    let jobs = jobs::visible(viewer, summaries.values().flat_map(|summary| &summary.jobs).cloned());
-    problems.extend(jobs::problems(&jobs));
-    let tables = summaries
-        .iter()
-        .map(|(node, summary)| (node.0, &summary.near_limits[..]));
-    problems.extend(NearLimit::among(tables).iter().map(ToString::to_string));
+    let fenced = view.image.brokers().filter(|broker| broker.fenced);
+    let facts = ClusterFacts {
+        has_quorum: quorum_leader.is_some(),
+        fenced: fenced.map(|broker| broker.registration.node).collect(),
+        slow_disks: slow_disks::brokers(&view.image).into_iter().collect(),
+        partitions: census.unhealthy,
+        nodes: (summaries
+            .iter()
+            .map(|(node, summary)| (*node, (&summary.offline, &summary.notices))))
+        .collect(),
+        jobs: visible_jobs(summaries.values().flat_map(|summary| &summary.notices.jobs), viewer),
+    };
     let voters = console
         .monitor
         .ask(|service| async move { survival::voters(&service.node) });
     let condition = |(node, summary): (&NodeId, &&NodeSummary)| {
         let condition = Condition {
-            is_disk_full: summary.is_disk_full,
+            is_disk_full: summary.notices.is_disk_full,
             ..Condition::default()
         };
         (*node, Some(condition))
@@ -393,11 +293,9 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
         .obstacles
         .retain(|obstacle| obstacle.topic.as_ref().is_none_or(is_visible));
     let set_aside = summaries.iter().flat_map(|(node, summary)| {
-        let visible = summary
-            .set_aside_entries
-            .iter()
-            .filter(|entry| set_aside::is_visible(viewer, entry));
-        visible.map(|listed| set_aside::SetAsideRow { node: node.0, listed })
+        let entries = summary.notices.set_aside_entries.iter();
+        let visible = entries.filter(|entry| entry.is_visible(viewer));
+        visible.map(|listed| SetAsideRow { node: node.0, listed })
     });
     let principal = viewer.principal();
     json(&Overview {
@@ -412,7 +310,7 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
             principal: &principal,
             is_restricted: viewer.is_restricted(),
         },
-        problems,
+        problems: problems(&facts, &unanswered),
         set_aside: set_aside.collect(),
         survival_summary: survives.summary(),
         survives,

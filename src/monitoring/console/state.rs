@@ -274,7 +274,7 @@ fn cluster<'a>(
         topics: topics.collect(),
         partitions: here.collect(),
         partitions_left_out,
-        offline: census.offline,
+        offline: census.unhealthy.offline,
         groups_left_out: group_count - groups.len(),
         groups,
     }

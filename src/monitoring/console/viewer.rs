@@ -9,13 +9,14 @@ use std::{net::IpAddr, sync::Arc};
 use millrace_broker::{
     kafka::{
         auth::authorizer::{ANONYMOUS, Access},
+        common::health::Sight,
         service::Clients,
     },
     shard::view::View,
     tiering::reads::HIDDEN_PROBLEM,
 };
 use millrace_cluster::{
-    access::acl::{CLUSTER, Operation, ResourceType},
+    access::acl::{Operation, ResourceType},
     metadata::{NodeId, TopicImage},
 };
 use millrace_engine::PartitionKey;
@@ -122,11 +123,11 @@ impl Viewer {
 
     /// Whether the viewer may see the settings that a node was started with.
     pub(super) fn sees_node_settings(&self) -> bool {
-        !self.is_locked_out && self.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER)
+        self.sees_cluster(Operation::DescribeConfigs)
     }
 
     pub(super) fn describes_cluster(&self) -> bool {
-        !self.is_locked_out && self.may(Operation::Describe, ResourceType::Cluster, CLUSTER)
+        self.sees_cluster(Operation::Describe)
     }
 
     /// A problem of the object store, or a text that stands for it.
@@ -146,6 +147,12 @@ impl Viewer {
     pub(super) fn sees(&self, key: &PartitionKey) -> bool {
         let may_describe = |topic: &Arc<TopicImage>| self.may(Operation::Describe, ResourceType::Topic, &topic.name);
         !self.is_restricted() || self.view.image.topic_by_id(&key.topic).is_some_and(may_describe)
+    }
+}
+
+impl Sight for Viewer {
+    fn allows(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool {
+        (resource == ResourceType::Topic || !self.is_locked_out) && self.may(wanted, resource, name)
     }
 }
 

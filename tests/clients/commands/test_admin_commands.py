@@ -48,6 +48,7 @@ STAGE_STEPS = {
 COMMANDS = CHANGES | CORE_CHANGES | STAGE_STEPS | {
     "cores": ("cores", {"has_load": False}),
     "mirror.status": ("mirror", {"name": "", "action": "status"}),
+    "health": ("health", {}),
     "limits": ("limits", {}),
     "set_aside": ("set_aside", {}),
     "set_aside.list": ("set_aside_entries", {"list": {"after": ""}}),
@@ -61,7 +62,7 @@ COMMANDS = CHANGES | CORE_CHANGES | STAGE_STEPS | {
 }
 # One ACL, and the commands that it allows. Alter implies Describe.
 GRANTS = {
-    "describe-configs --cluster": {"mirror.status", "limits", "set_aside", "set_aside.list"},
+    "describe-configs --cluster": {"mirror.status", "health", "limits", "set_aside", "set_aside.list"},
     "describe --cluster": {"store", "cores", "survival", "usage"},
     "alter --cluster": {*CHANGES, *CORE_CHANGES, *STAGE_STEPS, "set_aside.dismiss", "store", "cores", "survival", "usage"},
     "describe --topic t": {"topic t"},

@@ -169,6 +169,7 @@ def test_a_paused_node_and_a_killed_node_are_named_and_the_rest_is_shown(own_con
     found = cluster.until("overview", lambda found: found["offline"] and "node 3 is down" in found["problems"], missing=[3])
     assert [(node["state"], node["cores"]) for node in found["nodes"]] == [("up", 2), ("up", 1), ("down", None)]
     assert "1 partition is offline" in found["problems"] and found["under_replicated"] >= 3
+    cluster.until("overview", lambda found: found["problems"] == json.loads(cluster.command("status", "--output", "json"))["problems"], missing=[3])
     assert [node["node"] for node in cluster.until("cores", missing=[3])["nodes"]] == [1, 2]
     assert [node["node"] for node in cluster.until("history", missing=[3])["nodes"]] == [1, 2]
     orders = cluster.until("topic", lambda found: [row["high_watermark"] for row in found["rows"]] == RECORDS, missing=[3], name="orders")

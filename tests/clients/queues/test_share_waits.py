@@ -159,12 +159,14 @@ def test_the_console_shows_the_jobs_of_another_node_to_those_who_may_describe_th
     problems = [warning for warning in group["warnings"] if queue.group in warning]
     assert len(problems) == 2
     consoles.until("overview", lambda overview: set(problems) <= set(overview["problems"]))
+    assert set(problems) <= set(consoles.command("status").splitlines())
     waiting = [value for key, value in samples(consoles.admin_ports[2]).items() if "share_waiting_records" in str(key)]
     assert sorted(waiting) == [0, 5]
     assert "may expire before" in consoles.node(2).log_text()
 
     consoles.limit(hidden, queue.group if hidden == "GROUP" else queue.topic)
     consoles.until("overview", lambda overview: queue.group not in json.dumps(overview))
+    wait("the status hides it too", lambda: queue.group not in consoles.command("status", "--output", "json"))
 
 
 def test_rejected_and_deleted_jobs_are_counted_and_shown(consoles):

@@ -26,6 +26,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         r#"mirror {"name":"dr","action":"verify","cursors":[{"topic":"t","partition":0,"offset":1,"until":null}]}"#,
         r#"restore {"url":"file:///a","action":{"metadata":{"cluster_id":null,"is_dry_run":true}}}"#,
         r#"tier_status {"topic":"t"}"#,
+        "health {}",
         "limits {}",
         "set_aside {}",
         r#"set_aside_entries {"read":{"topic":"t","path":"set-aside/t/0.log","file":0,"chunk":1}}"#,

@@ -73,7 +73,9 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
         },
         AdminCommand::TierStatus(query) if query.topic.is_empty() => Right::Cluster(Operation::Describe),
         AdminCommand::TierStatus(query) => Right::Topic(Operation::Describe, &query.topic),
-        AdminCommand::Limits(_) | AdminCommand::SetAside(_) => Right::Cluster(Operation::DescribeConfigs),
+        AdminCommand::Health(_) | AdminCommand::Limits(_) | AdminCommand::SetAside(_) => {
+            Right::Cluster(Operation::DescribeConfigs)
+        }
         AdminCommand::SetAsideEntries(command) => match command {
             SetAside::List { .. } => Right::Cluster(Operation::DescribeConfigs),
             SetAside::Read { topic, path, .. } => Right::Copy {

@@ -30,7 +30,7 @@ use uuid::Uuid;
 pub(super) use self::commands::guard_command;
 use super::{
     auth::authorizer::{ANONYMOUS, Access, Authorizer},
-    common::topics::view_for,
+    common::{health::Sight, topics::view_for},
     errors::Failure,
     service::{Peer, Service},
 };
@@ -67,6 +67,12 @@ impl<P: NodePlatform> Rules for Service<P> {
 pub struct Ask {
     shard: Rc<dyn Rules>,
     access: Rc<Access>,
+}
+
+impl Sight for Ask {
+    fn allows(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool {
+        self.may_without_audit(wanted, resource, name)
+    }
 }
 
 impl Ask {

@@ -5,6 +5,7 @@ use millrace_net::kafka::messages::AdminCommandRequest;
 
 use super::{
     cores::{self, CoresChange, CoresQuery},
+    health::HealthQuery,
     set_aside::{self, SetAsideQuery},
     survival::SurvivalQuery,
     tier_status::TierQuery,
@@ -28,6 +29,7 @@ pub enum AdminCommand {
     Restore(restore::Command),
     Backup(backup::Command),
     TierStatus(TierQuery),
+    Health(HealthQuery),
     Limits(LimitsQuery),
     SetAside(SetAsideQuery),
     SetAsideEntries(set_aside::Command),
@@ -50,6 +52,7 @@ impl AdminCommand {
             restore::Command::NAME => Self::Restore(serde_json::from_slice(json)?),
             backup::Command::NAME => Self::Backup(serde_json::from_slice(json)?),
             TierQuery::NAME => Self::TierStatus(serde_json::from_slice(json)?),
+            HealthQuery::NAME => Self::Health(serde_json::from_slice(json)?),
             LimitsQuery::NAME => Self::Limits(serde_json::from_slice(json)?),
             SetAsideQuery::NAME => Self::SetAside(serde_json::from_slice(json)?),
             set_aside::Command::NAME => Self::SetAsideEntries(serde_json::from_slice(json)?),
@@ -104,6 +107,7 @@ impl AdminCommand {
                 backup::Command::Topic { .. } => "backup.restore_topic",
             },
             Self::TierStatus(_) => TierQuery::NAME,
+            Self::Health(_) => HealthQuery::NAME,
             Self::Limits(_) => LimitsQuery::NAME,
             Self::SetAside(_) => SetAsideQuery::NAME,
             Self::SetAsideEntries(command) => match command {

@@ -11,6 +11,7 @@ pub mod create;
 pub mod dead_letters;
 pub(super) mod delegation;
 pub mod features;
+pub mod health;
 pub(super) mod members;
 pub(crate) mod operations;
 pub mod quota_entities;

@@ -42,7 +42,7 @@ pub struct Listing {
 }
 
 /// One file or folder in `set-aside`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Listed {
     pub topic: String,
     pub partition: u32,

@@ -90,7 +90,7 @@ impl LimitUsage {
 }
 
 /// A limit that is nearly reached.
-#[derive(Serialize)]
+#[derive(Debug, Serialize)]
 pub struct NearLimit {
     /// `None` for a limit of the cluster.
     node: Option<i32>,

@@ -12,7 +12,8 @@ use crate::{
     kafka::{
         access::{self, Ask},
         common::{
-            commands::AdminCommand, cores::NodeCores, set_aside::Listing, survival, tier_status::TierStatus, usage,
+            commands::AdminCommand, cores::NodeCores, health::HealthReport, set_aside::Listing, survival,
+            tier_status::TierStatus, usage,
         },
         schemas::mailbox::{ApiRequest, MailboxError},
         service::{Peer, Service},
@@ -109,6 +110,7 @@ async fn run<P: NodePlatform>(
         }
         AdminCommand::Backup(command) => json(&backup::run(service.tiering(), command).await.map_err(refused)?),
         AdminCommand::TierStatus(query) => json(&TierStatus::of_node(service, &query.topic).await?),
+        AdminCommand::Health(_) => json(&HealthReport::of_node(service, &Ask::new(service, peer)).await?),
         AdminCommand::Limits(_) => json(&usage::of_node(service).await?),
         AdminCommand::SetAside(_) => json(&Listing::of_node(&service.context)?),
         AdminCommand::SetAsideEntries(command) => command.run(&service.context).await?,

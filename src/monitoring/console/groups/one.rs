@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, rc::Rc};
 
 use futures_lite::future::zip;
-use millrace_broker::{coordinator::groups::partition_of, shard::topics::OFFSETS_TOPIC, share::partitions::jobs::Jobs};
+use millrace_broker::{
+    coordinator::groups::partition_of, kafka::common::health::job_problems, shard::topics::OFFSETS_TOPIC,
+    share::partitions::jobs::Jobs,
+};
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     group::modern::GroupType,
@@ -21,7 +24,6 @@ use crate::console::{
         query::Query,
         reply::{Reply, RequestFailure, json},
     },
-    jobs,
     nodes::Unanswered,
     overview,
     replicas::{self, HighWatermarks},
@@ -137,7 +139,7 @@ pub(in crate::console) async fn describe(console: &Rc<Console>, viewer: &Viewer,
         unanswered: lag::unanswered(&[], &ends),
         warnings: (details.is_none().then(|| hidden.to_owned()).into_iter())
             .chain(lag.warning())
-            .chain(jobs::problems(&jobs))
+            .chain(job_problems(&jobs))
             .collect(),
         id: &group.id,
         group_type: &group.group_type,
