@@ -1,7 +1,7 @@
 //! Decides when a pool grows and shrinks. This module does no I/O.
 //!
-//! A pool keeps spare memory ahead of its use, in proportion to what is in use. It returns what has been spare
-//! beyond that for a whole period.
+//! A pool keeps spare memory ahead of its use, in proportion to how fast that grows. Buffers that only replace others,
+//! as in a full cache, need none. The pool returns what has been spare beyond that for a whole period.
 
 use super::{
     PAGE_BYTES,
@@ -25,6 +25,10 @@ pub(super) struct Stock {
     used_bytes: usize,
     /// The bytes that buffers have asked for in this period.
     asked_bytes: usize,
+    /// The least bytes in use in this period.
+    used_bytes_min: usize,
+    /// The most that the bytes in use have risen in this period.
+    grown_bytes: usize,
     /// The least spare bytes in this period.
     spare_bytes_min: usize,
     /// A buffer has found no span since the last page was added.
@@ -38,6 +42,8 @@ impl Stock {
             headroom,
             used_bytes: 0,
             asked_bytes: 0,
+            used_bytes_min: 0,
+            grown_bytes: 0,
             spare_bytes_min: 0,
             has_missed: false,
         }
@@ -55,11 +61,13 @@ impl Stock {
             Some(_) => self.used_bytes += len,
             None => self.has_missed = true,
         }
+        self.grown_bytes = self.grown_bytes.max(self.used_bytes - self.used_bytes_min);
         span
     }
 
     pub(super) fn take_back(&mut self, span: ByteSpan) {
         self.used_bytes -= span.len();
+        self.used_bytes_min = self.used_bytes_min.min(self.used_bytes);
         self.free.put(span);
     }
 
@@ -90,6 +98,8 @@ impl Stock {
 
     pub(super) fn begin_period(&mut self) {
         self.asked_bytes = 0;
+        self.used_bytes_min = self.used_bytes;
+        self.grown_bytes = 0;
         self.has_missed = false;
         self.spare_bytes_min = self.free.spare_bytes();
     }
@@ -102,14 +112,14 @@ impl Stock {
         if self.is_idle() {
             return self.headroom.idle_bytes;
         }
-        let ahead = self.used_bytes.min(self.asked_bytes).min(self.headroom.bytes_max);
+        let ahead = self.used_bytes.min(self.grown_bytes).min(self.headroom.bytes_max);
         ahead.max(self.headroom.idle_bytes).max(SPARE_BYTES_MIN)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::iter;
+    use std::{collections::VecDeque, iter};
 
     use super::*;
     use crate::memory::{BLOCK_BYTES, raw::resident_pages};
@@ -162,6 +172,19 @@ mod tests {
             let held: Vec<ByteSpan> = (0..3).map(|_| stock.lend(PAGE_BYTES).expect("a page")).collect();
             held.into_iter().for_each(|span| stock.take_back(span));
             assert_eq!(end_period(&mut stock), 0);
+        }
+    }
+
+    #[test]
+    fn buffers_that_replace_others_need_no_new_pages() {
+        let mut stock = stock(1);
+        resident_pages(5).for_each(|page| stock.add_page(page));
+        let mut held = VecDeque::from_iter((0..8).map(|_| stock.lend(PAGE_BYTES / 2).expect("a span")));
+        end_period(&mut stock);
+        for _ in 0..100 {
+            stock.take_back(held.pop_front().expect("some are held"));
+            held.push_back(stock.lend(PAGE_BYTES / 2).expect("a span"));
+            assert!(!stock.wants_page());
         }
     }
 
