@@ -366,6 +366,7 @@ impl BatchHeader {
     }
 
     /// Sets the base offset and the leader epoch in a copy of the payload's start.
+    #[inline]
     pub(crate) fn stamp_served(&self, payload: &mut [u8]) {
         if self.is_kafka() {
             payload[..8].copy_from_slice(&self.base_offset.0.to_be_bytes());
@@ -432,7 +433,8 @@ impl BatchHeader {
         if bytes[4..8] != crc.to_le_bytes() {
             return Err(HeaderError::Damaged);
         }
-        let raw = rkyv::access::<ArchivedRaw, rancor::Error>(&aligned.0).map_err(|_| HeaderError::Damaged)?;
+        let raw =
+            rkyv::api::low::access::<ArchivedRaw, rancor::Failure>(&aligned.0).map_err(|_| HeaderError::Damaged)?;
         if raw.magic != MAGIC || raw.version != 1 {
             return Err(HeaderError::Damaged);
         }

@@ -128,11 +128,13 @@ impl SegmentCursor {
     }
 
     /// Whether the cursor has passed the last offset of a [whole](Self::whole) segment.
+    #[inline]
     pub(crate) fn is_complete(&self) -> bool {
         matches!((self.expected, self.end_offset), (Expected::At(next), Some(end)) if next >= end)
     }
 
     /// Moves to byte `position`. The expected offsets stay.
+    #[inline]
     pub(crate) fn seek(&mut self, position: u64) {
         (self.position, self.batch_end, self.is_searching) = (position, position, false);
     }
@@ -187,6 +189,7 @@ impl SegmentCursor {
 
     /// Moves past the batch whose header [`parse`](Self::parse) returned, without checking its
     /// payload.
+    #[inline]
     pub(crate) fn skip(&mut self, header: &BatchHeader) {
         self.seek(header.segment_end());
         self.expected = match self.expected {
@@ -223,31 +226,42 @@ impl SegmentCursor {
         Err(Fault { position, kind })
     }
 
-    /// Moves past the next batch if it is wanted, lies whole in `bytes` and is sound. Returns its header, and where its
-    /// payload is in them. `bytes` begin at byte `start` of the file. Without such a batch the cursor stays, and
-    /// [`parse`](Self::parse) will tell what is there.
-    pub(crate) fn take_whole(
+    /// Shows the next batches with their payloads, and moves past them, while they are wanted, lie whole in `bytes` and
+    /// are sound, and until `take` returns false. `bytes` begin at byte `start` of the file. [`parse`](Self::parse) will
+    /// tell what is behind them.
+    ///
+    /// It does what `parse` and [`check_payload`](Self::check_payload) do, without moving each header through their
+    /// results, which would take a fifth of the time of a backlog of small batches.
+    pub(crate) fn take_whole<'a>(
         &mut self,
-        bytes: &[u8],
+        bytes: &'a [u8],
         start: u64,
         is_wanted: impl Fn(&BatchHeader) -> bool,
-    ) -> Option<(BatchHeader, Range<usize>)> {
-        let mut ahead = *self;
-        loop {
-            let read = ahead.next_read().ok()??;
-            let at = usize::try_from(read.start.checked_sub(start)?).ok()?;
-            let Some(header) = ahead
-                .parse(bytes.get(at..at + (read.end - read.start) as usize)?)
-                .ok()?
-            else {
-                continue;
-            };
-            let payload_at = usize::try_from(header.segment_position - start).ok()? + HEADER_LEN;
-            let payload = payload_at..payload_at + header.payload_len as usize;
-            let found = bytes.get(payload.clone()).filter(|_| is_wanted(&header))?;
-            ahead.check_payload(&header, found).ok()?;
-            *self = ahead;
-            return Some((header, payload));
+        mut take: impl FnMut(&BatchHeader, &'a [u8]) -> bool,
+    ) {
+        if self.is_searching || self.expected == Expected::Any {
+            return;
+        }
+        while !self.is_complete()
+            && self.position + HEADER_LEN as u64 <= self.end
+            && let Some(at) = self.position.checked_sub(start).and_then(|at| usize::try_from(at).ok())
+            && let Some((head, rest)) = bytes.get(at..).and_then(<[u8]>::split_first_chunk)
+        {
+            match &BatchHeader::decode(head) {
+                Err(HeaderError::Blank) => self.position = self.block_end(),
+                Ok(header)
+                    if self.check_place(header).and(self.check_offsets(header)).is_ok()
+                        && is_wanted(header)
+                        && let Some(payload) = rest.get(..header.payload_len as usize)
+                        && crc32c::crc32c(payload) == header.payload_crc =>
+                {
+                    self.skip(header);
+                    if !take(header, payload) {
+                        return;
+                    }
+                }
+                _ => return,
+            }
         }
     }
 
@@ -256,6 +270,7 @@ impl SegmentCursor {
     }
 
     /// Checks that a header belongs at the cursor's position, and that its batch fits the segment.
+    #[inline]
     fn check_place(&self, header: &BatchHeader) -> Result<(), FaultKind> {
         if (header.key, header.segment_base, header.segment_position) != (self.key, self.base, self.position) {
             return Err(FaultKind::Misplaced);
@@ -267,6 +282,7 @@ impl SegmentCursor {
         }
     }
 
+    #[inline]
     fn check_offsets(&self, header: &BatchHeader) -> Result<(), FaultKind> {
         match self.expected {
             Expected::At(next) if header.base_offset != next => Err(FaultKind::MissingOffset(next)),
@@ -450,10 +466,11 @@ mod tests {
 
             let mut cursor = segment.cursor();
             let mut taken = Vec::new();
-            while let Some((header, payload)) = cursor.take_whole(at_hand, BLOCK, is_wanted) {
-                prop_assert_eq!(crc32c::crc32c(&at_hand[payload]), header.payload_crc);
-                taken.push(header);
-            }
+            cursor.take_whole(at_hand, BLOCK, is_wanted, |header, payload| {
+                assert_eq!(crc32c::crc32c(payload), header.payload_crc);
+                taken.push(*header);
+                true
+            });
             prop_assert_eq!(&taken, &expected);
             prop_assert_eq!(&read_all(cursor, &file, 0)[..], &parsed[taken.len()..], "the cursor has stayed");
         }

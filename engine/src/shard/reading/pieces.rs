@@ -13,15 +13,6 @@ pub(super) struct Pieces {
     rest: Vec<Bytes>,
 }
 
-impl From<Bytes> for Pieces {
-    fn from(first: Bytes) -> Self {
-        Self {
-            first,
-            rest: Vec::new(),
-        }
-    }
-}
-
 impl Pieces {
     pub(super) fn push(&mut self, piece: Bytes) {
         if self.first.is_empty() {
@@ -47,22 +38,36 @@ impl Pieces {
 
 pub(super) enum FoundBatch<'a> {
     Recent(&'a Batch),
-    Stored { header: &'a BatchHeader, payload: Pieces },
+    Stored {
+        header: &'a BatchHeader,
+        payload: Pieces,
+    },
+    /// A stored one whose payload lies `within` bytes that the reader holds.
+    AtHand {
+        header: &'a BatchHeader,
+        payload: &'a [u8],
+        within: &'a Bytes,
+    },
 }
 
 impl<'a> FoundBatch<'a> {
+    #[inline]
     pub(super) fn header(&self) -> &'a BatchHeader {
         match self {
             Self::Recent(batch) => &batch.header,
-            Self::Stored { header, .. } => header,
+            Self::Stored { header, .. } | Self::AtHand { header, .. } => header,
         }
     }
 
-    pub(super) fn pieces(&self) -> impl Iterator<Item = &Bytes> {
-        match self {
-            Self::Recent(batch) => iter::once(&batch.payload).chain(&[]),
-            Self::Stored { payload, .. } => iter::once(&payload.first).chain(&payload.rest),
-        }
+    /// The pieces of the payload, each with the bytes that it lies in.
+    #[inline]
+    pub(super) fn pieces(&self) -> impl Iterator<Item = (&[u8], &Bytes)> {
+        let (first, rest): (_, &[Bytes]) = match self {
+            Self::Recent(batch) => ((&batch.payload[..], &batch.payload), &[]),
+            Self::Stored { payload, .. } => ((&payload.first[..], &payload.first), &payload.rest),
+            Self::AtHand { payload, within, .. } => ((*payload, *within), &[]),
+        };
+        iter::once(first).chain(rest.iter().map(|piece| (&piece[..], piece)))
     }
 
     /// The batch with its payload in one piece.
@@ -73,13 +78,22 @@ impl<'a> FoundBatch<'a> {
                 header: *header,
                 payload: payload.joined(),
             }),
+            Self::AtHand {
+                header,
+                payload,
+                within,
+            } => Cow::Owned(Batch {
+                header: *header,
+                payload: within.slice_ref(payload),
+            }),
         }
     }
 
     /// As [`Batch::write_served`], for the first `len` bytes, which include the leader epoch.
+    #[inline]
     pub(super) fn write_served(&self, len: usize, out: &mut Vec<u8>) {
         let start = out.len();
-        for piece in self.pieces() {
+        for (piece, _) in self.pieces() {
             let lacking = start + len - out.len();
             out.extend_from_slice(&piece[..lacking.min(piece.len())]);
         }

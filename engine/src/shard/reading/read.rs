@@ -359,16 +359,26 @@ impl<H: Host> Shard<H> {
             let Some((bytes, start)) = self.bytes_at_hand(&window, partition.key, meta.base, reached.position) else {
                 continue;
             };
-            while next < until && wants_more {
-                let whole = in_segment.take_whole(&bytes, start, |header| room.fits(header.payload_len));
-                let Some((header, payload)) = whole else { break };
+            if next >= until || !wants_more {
+                break;
+            }
+            // The position and the length of the last batch, and the room before it.
+            let mut last = None;
+            let fits = |header: &BatchHeader| room.fits(header.payload_len);
+            in_segment.take_whole(&bytes, start, fits, |header, payload| {
                 next = header.last_offset + 1;
                 (reached.offset, reached.position) = (next, header.segment_end());
-                window.expect_batches(header.segment_position, header.payload_len, room.left());
-                wants_more = visit(FoundBatch::Stored {
-                    header: &header,
-                    payload: bytes.slice(payload).into(),
+                last = Some((header.segment_position, header.payload_len, room.left()));
+                let within = &bytes;
+                wants_more = visit(FoundBatch::AtHand {
+                    header,
+                    payload,
+                    within,
                 });
+                next < until && wants_more
+            });
+            if let Some((position, payload_len, left)) = last {
+                window.expect_batches(position, payload_len, left);
             }
         }
         let is_kept = partition.keep_read_position(reached, truncations);

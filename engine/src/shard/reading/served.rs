@@ -27,6 +27,7 @@ impl Uncopied {
     }
 
     /// Copies only the head of a long batch to `out`. Returns false for any other batch.
+    #[inline]
     pub(super) fn take(&mut self, batch: &FoundBatch<'_>, out: &mut Vec<u8>) -> bool {
         let len = batch.header().payload_len as usize;
         if len < SHARED_MIN {
@@ -34,14 +35,14 @@ impl Uncopied {
         }
         batch.write_served(HEAD_BYTES, out);
         let mut copied = HEAD_BYTES;
-        for piece in batch.pieces() {
+        for (piece, within) in batch.pieces() {
             if copied < piece.len() {
-                self.parts.push((out.len(), piece.slice(copied..)));
+                self.parts.push((out.len(), within.slice_ref(&piece[copied..])));
             }
             copied = copied.saturating_sub(piece.len());
         }
         self.bytes += len - HEAD_BYTES;
-        self.has_stored |= matches!(batch, FoundBatch::Stored { .. });
+        self.has_stored |= !matches!(batch, FoundBatch::Recent(_));
         true
     }
 
