@@ -18,6 +18,7 @@ mod impossible_records;
 mod indexes;
 #[path = "../../runtime/tests/support/drivers.rs"]
 mod io_drivers;
+mod kept_pieces;
 mod large;
 mod lives;
 mod memory_journal;

@@ -352,10 +352,10 @@ impl<P: NodePlatform> Led<P> {
         let mut transactional_end = Offset(0);
         while part.end < offsets.end && (chunks.is_empty() || part.bytes + CHUNK_BYTES as u64 <= bytes_max) {
             // One read gives the batches and their aborted transactions, so that the two belong together.
-            let read = (tiering.context.engine).inspect(key, part.end.max(offsets.start), CHUNK_BYTES, true);
-            let (mut records, aborted) = read.await.map_err(BrokerError::from)?;
+            let read = (tiering.context.engine).inspect_in_pieces(key, part.end.max(offsets.start), CHUNK_BYTES);
+            let (mut pieces, aborted) = read.await.map_err(BrokerError::from)?;
             let (mut end, mut len, mut max_timestamp) = (part.end, 0, -1);
-            for batch in format::batches(&records.bytes) {
+            for batch in format::batches_in(&pieces) {
                 let batch = batch.map_err(BrokerError::from)?;
                 if end >= offsets.end {
                     break;
@@ -374,17 +374,17 @@ impl<P: NodePlatform> Led<P> {
                 // The last stable offset is lower than it was, so the log has another leader.
                 return Err(TierError::Superseded);
             }
-            records.bytes.truncate(len);
+            truncate(&mut pieces, len);
             chunks.push(Chunk {
                 base: part.end,
                 end,
                 position: part.bytes,
                 bytes: len as u64,
-                crc: crc32c::crc32c(&records.bytes),
+                crc: pieces.iter().fold(0, |crc, piece| crc32c::crc32c_append(crc, piece)),
                 max_timestamp,
                 aborted,
             });
-            content.push(records.bytes.into());
+            content.append(&mut pieces);
             (part.end, part.bytes) = (end, part.bytes + len as u64);
             part.max_timestamp = part.max_timestamp.max(max_timestamp);
             tiering.context.host.yield_now().await;
@@ -434,4 +434,13 @@ impl<P: NodePlatform> Led<P> {
         });
         async { result.into_recv_async().await.unwrap_or(Err(TierError::Superseded)) }
     }
+}
+
+/// Keeps the first `len` bytes.
+fn truncate(pieces: &mut Vec<Bytes>, mut len: usize) {
+    pieces.retain_mut(|piece| {
+        piece.truncate(len);
+        len -= piece.len();
+        !piece.is_empty()
+    });
 }

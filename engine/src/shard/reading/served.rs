@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::pieces::FoundBatch;
-use crate::{segment::cache::CHUNK, types::Offset};
+use crate::{host::COPIED_PAYLOAD_BYTES_MAX, segment::cache::CHUNK, types::Offset};
 
 /// Shortest batch that is not copied. A shorter one takes less time to copy than to name to the kernel.
 const SHARED_MIN: usize = 4 << 10;
@@ -14,14 +14,38 @@ const HEAD_BYTES: usize = 16;
 const STORED_SHARED_MIN: usize = CHUNK as usize / 2;
 
 /// The parts of batches that a read has not copied, each with its position among the copied bytes.
-#[derive(Default)]
 pub(super) struct Uncopied {
+    /// Shorter batches are copied.
+    shared_min: usize,
     parts: Vec<(usize, Bytes)>,
     bytes: usize,
     has_stored: bool,
 }
 
 impl Uncopied {
+    /// For a response, which is soon sent.
+    pub(super) fn for_response() -> Self {
+        Self::sharing_from(SHARED_MIN)
+    }
+
+    /// For a reader that holds the batches for long. It copies the recent ones that have no buffer of their own.
+    pub(super) fn for_keeping() -> Self {
+        Self::sharing_from(COPIED_PAYLOAD_BYTES_MAX + 1)
+    }
+
+    fn sharing_from(shared_min: usize) -> Self {
+        Self {
+            shared_min,
+            parts: Vec::new(),
+            bytes: 0,
+            has_stored: false,
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self::sharing_from(self.shared_min);
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
@@ -30,7 +54,7 @@ impl Uncopied {
     #[inline]
     pub(super) fn take(&mut self, batch: &FoundBatch<'_>, out: &mut Vec<u8>) -> bool {
         let len = batch.header().payload_len as usize;
-        if len < SHARED_MIN {
+        if len < self.shared_min {
             return false;
         }
         batch.write_served(HEAD_BYTES, out);
@@ -157,7 +181,7 @@ mod tests {
             cut in prop::option::of(1..2 * HEAD_BYTES),
         ) {
             let key = PartitionKey { topic: uuid::Uuid::from_u128(3), partition: 0 };
-            let (mut expected, mut copied, mut uncopied) = (Vec::new(), Vec::new(), Uncopied::default());
+            let (mut expected, mut copied, mut uncopied) = (Vec::new(), Vec::new(), Uncopied::for_response());
             for (number, len) in (1..).zip(&lens) {
                 let mut header = BatchHeader::marker(RecordKind::Batch, key, Offset(number.into()));
                 (header.format, header.leader_epoch) = (PayloadFormat::KafkaV2, LeaderEpoch(number));

@@ -5,6 +5,8 @@
 
 use std::rc::Rc;
 
+use bytes::Bytes;
+
 use crate::{
     error::ReadError,
     host::Host,
@@ -19,6 +21,9 @@ use crate::{
     },
     types::{Offset, PartitionKey, ProducerEpoch, ProducerId},
 };
+
+/// Least ratio of uncopied to copied bytes in pieces that are held for long.
+const SHARED_TO_COPIED_MIN: usize = 8;
 
 impl<H: Host> Shard<H> {
     /// As [`read`](Self::read), up to the last stable offset. Also returns the aborted transactions
@@ -54,7 +59,7 @@ impl<H: Host> Shard<H> {
         is_committed: bool,
     ) -> Result<(Served, Offset, Vec<Aborted>), ReadError> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
-        let (room, mut uncopied) = ((max_bytes, at_least_one), Uncopied::default());
+        let (room, mut uncopied) = ((max_bytes, at_least_one), Uncopied::for_response());
         let read = self.read_isolated(&partition, offset, room, is_committed, Some(&mut uncopied));
         let (records, aborted) = read.await?;
         let served = uncopied.with_copied(records.bytes, records.next_offset);
@@ -77,6 +82,31 @@ impl<H: Host> Shard<H> {
         let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
         let read = self.read_isolated(&partition, offset, (max_bytes, true), is_committed, None);
         partition.read_untracked(read).await
+    }
+
+    /// As [`inspect`](Self::inspect) of committed batches, in pieces that may be held for long. Long batches are not
+    /// copied if they are most of the bytes. Short ones between them would be in memory twice.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub async fn inspect_in_pieces(
+        &self,
+        key: PartitionKey,
+        offset: Offset,
+        max_bytes: usize,
+    ) -> Result<(Vec<Bytes>, Vec<Aborted>), ReadError> {
+        let partition = self.partition(&key).ok_or(ReadError::UnknownPartition(key))?;
+        let mut uncopied = Uncopied::for_keeping();
+        let read = self.read_stable(&partition, offset, (max_bytes, true), Some(&mut uncopied));
+        let (records, aborted) = partition.read_untracked(read).await?;
+        let is_mostly_shared = uncopied.bytes() >= SHARED_TO_COPIED_MIN * records.bytes.len();
+        let served = uncopied.with_copied(records.bytes, records.next_offset);
+        if !is_mostly_shared {
+            return Ok((vec![served.into()], aborted));
+        }
+        let (first, mut pieces) = served.into_pieces();
+        pieces.insert(0, first);
+        Ok((pieces, aborted))
     }
 
     async fn read_isolated(
@@ -109,7 +139,9 @@ impl<H: Host> Shard<H> {
             if partition.truncations() == truncations {
                 return Ok((records, aborted?));
             }
-            uncopied.as_deref_mut().map(std::mem::take);
+            if let Some(uncopied) = uncopied.as_deref_mut() {
+                uncopied.clear();
+            }
         }
     }
 

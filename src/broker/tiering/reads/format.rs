@@ -11,6 +11,8 @@
 //! A page is one sealed value. Indexes and pages are rkyv archives. They name their own object, so an
 //! object under another one's name counts as damaged.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use millrace_cluster::{
     metadata::{
@@ -173,38 +175,68 @@ pub(crate) struct Served {
     pub(crate) epoch: LeaderEpoch,
     pub(crate) info: BatchInfo,
     /// Where it is in the chunk.
-    pub(crate) bytes: std::ops::Range<usize>,
+    pub(crate) bytes: Range<usize>,
 }
 
 /// The batches of a chunk. Nothing follows an error.
 pub(crate) fn batches(chunk: &[u8]) -> impl Iterator<Item = Result<Served, BatchError>> {
-    let read = |at: usize| {
-        let rest = &chunk[at..];
-        let (info, base) = (kafka_batch::header(rest)?, kafka_batch::base_offset(rest)?);
-        let number = |at: usize| i32::from_be_bytes([rest[at], rest[at + 1], rest[at + 2], rest[at + 3]]);
-        let len = BATCH_PREFIX + number(BATCH_PREFIX - 4).cast_unsigned() as usize;
-        if !(kafka_batch::BATCH_HEADER_LEN..=rest.len()).contains(&len) {
-            let reason = "a batch's length does not fit its chunk";
-            return Err(BatchError::Invalid { reason });
+    walk(chunk.len(), move |at| batch_at(&chunk[at..], at..chunk.len()))
+}
+
+/// As [`batches`], of a chunk in pieces.
+pub(crate) fn batches_in(mut pieces: &[Bytes]) -> impl Iterator<Item = Result<Served, BatchError>> {
+    let chunk_len = pieces.iter().map(Bytes::len).sum();
+    // Bytes of the chunk before `pieces`.
+    let mut passed = 0;
+    walk(chunk_len, move |at| {
+        while passed + pieces[0].len() <= at {
+            passed += pieces[0].len();
+            pieces = &pieces[1..];
         }
-        Ok(Served {
-            base,
-            end: base + i64::from(info.last_offset_delta) + 1,
-            epoch: LeaderEpoch(number(BATCH_PREFIX)),
-            info,
-            bytes: at..at + len,
-        })
-    };
+        let mut head = &pieces[0][at - passed..];
+        let joined: Vec<u8>;
+        if head.len() < kafka_batch::BATCH_HEADER_LEN {
+            let bytes = head.iter().chain(pieces[1..].iter().flatten());
+            joined = bytes.take(kafka_batch::BATCH_HEADER_LEN).copied().collect();
+            head = &joined;
+        }
+        batch_at(head, at..chunk_len)
+    })
+}
+
+fn walk(
+    chunk_len: usize,
+    mut read: impl FnMut(usize) -> Result<Served, BatchError>,
+) -> impl Iterator<Item = Result<Served, BatchError>> {
     let mut next = 0;
     std::iter::from_fn(move || {
-        let batch = (next < chunk.len()).then(|| read(next))?;
-        next = batch.as_ref().map_or(chunk.len(), |batch| batch.bytes.end);
+        let batch = (next < chunk_len).then(|| read(next))?;
+        next = batch.as_ref().map_or(chunk_len, |batch| batch.bytes.end);
         Some(batch)
+    })
+}
+
+/// The batch that begins with `head`, and has to lie in the `rest` of its chunk.
+fn batch_at(head: &[u8], rest: Range<usize>) -> Result<Served, BatchError> {
+    let (info, base) = (kafka_batch::header(head)?, kafka_batch::base_offset(head)?);
+    let number = |at: usize| i32::from_be_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
+    let len = BATCH_PREFIX + number(BATCH_PREFIX - 4).cast_unsigned() as usize;
+    if !(kafka_batch::BATCH_HEADER_LEN..=rest.len()).contains(&len) {
+        let reason = "a batch's length does not fit its chunk";
+        return Err(BatchError::Invalid { reason });
+    }
+    Ok(Served {
+        base,
+        end: base + i64::from(info.last_offset_delta) + 1,
+        epoch: LeaderEpoch(number(BATCH_PREFIX)),
+        info,
+        bytes: rest.start..rest.start + len,
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use millrace_records::writer::{BatchWriter, NO_PRODUCER};
     use uuid::Uuid;
 
     use super::*;
@@ -213,6 +245,27 @@ mod tests {
         topic: Uuid::from_u128(9),
         partition: 1,
     };
+
+    #[test]
+    fn a_chunk_in_pieces_has_the_batches_of_the_whole() {
+        let batch = |value_len: usize| {
+            let mut batch = BatchWriter::new(7, 0);
+            batch.push(7, None, Some([&vec![1; value_len][..]]), &[]);
+            batch.finish(NO_PRODUCER)
+        };
+        let mut chunk = [batch(0), batch(300), batch(20)].concat();
+        chunk.pop();
+        let found = |batch: Result<Served, BatchError>| batch.map(|batch| (batch.bytes, batch.end)).ok();
+        let expected = Vec::from_iter(batches(&chunk).map(found));
+        assert_eq!(
+            Vec::from_iter(expected.iter().map(Option::is_some)),
+            [true, true, false]
+        );
+        for piece_len in 1..=chunk.len() {
+            let pieces = Vec::from_iter(chunk.chunks(piece_len).map(Bytes::copy_from_slice));
+            assert_eq!(Vec::from_iter(batches_in(&pieces).map(found)), expected, "{piece_len}");
+        }
+    }
 
     fn sample() -> (TierPart, Vec<Chunk>) {
         let chunk = |base, position| Chunk {

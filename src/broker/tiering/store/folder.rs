@@ -6,7 +6,7 @@
 use std::{
     collections::BTreeMap,
     fs::{self, File},
-    io::{self, ErrorKind, Write},
+    io::{self, ErrorKind, IoSlice, Write},
     ops::Range,
     os::unix::fs::{FileExt, MetadataExt},
     path::{Path, PathBuf},
@@ -94,7 +94,7 @@ impl Folder {
         self.remove_abandoned();
         let temporary = self.root.join(format!("{TEMPORARY}{:032x}", fastrand::u128(..)));
         let mut file = File::create_new(&temporary).map_err(|e| self.failure(&e))?;
-        let written = content.iter().try_for_each(|piece| file.write_all(piece));
+        let written = write_pieces(&mut file, content);
         let published = (written.and_then(|()| file.sync_all())).and_then(|()| self.publish(&temporary, name));
         published.map_err(|error| {
             _ = fs::remove_file(&temporary);
@@ -221,6 +221,21 @@ impl Folder {
         }
         Ok(left)
     }
+}
+
+/// With few calls: an object has two pieces for each long batch.
+fn write_pieces(file: &mut File, pieces: &[Bytes]) -> io::Result<()> {
+    let filled = pieces.iter().filter(|piece| !piece.is_empty());
+    let mut slices = Vec::from_iter(filled.map(|piece| IoSlice::new(piece)));
+    let mut rest = &mut slices[..];
+    while !rest.is_empty() {
+        match file.write_vectored(rest) {
+            Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            Ok(written) => IoSlice::advance_slices(&mut rest, written),
+            Err(error) => ignoring(ErrorKind::Interrupted, Err(error))?,
+        }
+    }
+    Ok(())
 }
 
 fn ignoring(kind: ErrorKind, result: io::Result<()>) -> io::Result<()> {
