@@ -2,7 +2,7 @@
 //! denies counts more than any that allow. A topic's own dead letters are read and described with the
 //! rights to that topic.
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 use imbl::OrdSet;
 use rkyv::{Archive, Deserialize, Serialize};
@@ -227,45 +227,54 @@ fn first(resource: ResourceType, pattern: PatternType, name: String) -> Acl {
 
 /// All entries of a cluster. A copy shares those that do not change.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
-pub struct Acls(OrdSet<Acl>);
+pub struct Acls {
+    by_resource: OrdSet<Arc<Acl>>,
+    /// The same entries.
+    by_principal: OrdSet<(String, Arc<Acl>)>,
+}
 
 impl Acls {
     /// Adds an entry.
     pub fn insert(&mut self, acl: Acl) {
-        self.0.insert(acl);
+        let acl = Arc::new(acl);
+        self.by_principal.insert((acl.principal.clone(), Arc::clone(&acl)));
+        self.by_resource.insert(acl);
     }
 
     /// Removes an entry.
     pub fn remove(&mut self, acl: &Acl) {
-        self.0.remove(acl);
+        if let Some(acl) = self.by_resource.remove(acl) {
+            self.by_principal.remove(&(acl.principal.clone(), acl));
+        }
     }
 
     /// Whether there is this entry.
     #[must_use]
     pub fn contains(&self, acl: &Acl) -> bool {
-        self.0.contains(acl)
+        self.by_resource.contains(acl)
     }
 
     /// Number of entries.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.len()
+        self.by_resource.len()
     }
 
     /// Whether there is none.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_resource.is_empty()
     }
 
     /// All entries.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
-        self.0.iter()
+        self.by_resource.iter().map(Arc::as_ref)
     }
 
     /// Entries with exactly this pattern.
     fn of<'a>(&'a self, resource: ResourceType, pattern: PatternType, name: &'a str) -> impl Iterator<Item = &'a Acl> {
-        (self.0.range(first(resource, pattern, name.to_owned())..))
+        (self.by_resource.range(first(resource, pattern, name.to_owned())..))
+            .map(Arc::as_ref)
             .take_while(move |a| a.resource == resource && a.pattern == pattern && a.name == name)
     }
 
@@ -276,7 +285,7 @@ impl Acls {
         while !rest.is_empty() {
             // The last entry that does not come behind `rest`.
             let behind = first(resource, PatternType::Prefixed, format!("{rest}\0"));
-            let last = self.0.range(..behind).next_back();
+            let last = self.by_resource.range(..behind).next_back();
             let Some(last) = last.filter(|a| a.resource == resource && a.pattern == PatternType::Prefixed) else {
                 break;
             };
@@ -333,9 +342,22 @@ impl Acls {
     /// Whether a subject may do this to any resource of the type.
     #[must_use]
     pub fn allows_any(&self, subject: Subject<'_>, operation: Operation, resource: ResourceType) -> bool {
-        let of_type = || self.0.iter().filter(|a| a.resource == resource);
-        let denied: Vec<&Acl> = of_type().filter(|a| a.denies(subject, operation)).collect();
-        of_type().any(|a| a.allows(subject, operation) && !denied.iter().any(|d| d.covers(a)))
+        let is_denied = |allowed: &Acl| {
+            (self.about(resource, &allowed.name)).any(|acl| acl.denies(subject, operation) && acl.covers(allowed))
+        };
+        (self.of_user(subject.principal, resource)).any(|acl| acl.allows(subject, operation) && !is_denied(acl))
+    }
+
+    /// The entries about resources of one type that can apply to a user.
+    fn of_user<'a>(&'a self, principal: &'a str, resource: ResourceType) -> impl Iterator<Item = &'a Acl> {
+        [principal, ANYONE].into_iter().flat_map(move |name| {
+            let start = (
+                name.to_owned(),
+                Arc::new(first(resource, PatternType::Literal, String::new())),
+            );
+            let later = self.by_principal.range(start..).map(|(_, acl)| &**acl);
+            later.take_while(move |acl| acl.principal == name && acl.resource == resource)
+        })
     }
 }
 
@@ -528,6 +550,23 @@ mod tests {
         assert!(!any(acls(&[("+", "a", "t", Write), ("-", "a", "*", Write)])));
         assert!(!any(acls(&[("+", "a", "t1*", Write), ("-", "*", "t*", Write)])));
         assert!(!any(acls(&[("+", "b", "t", Write)])));
+    }
+
+    #[test]
+    fn the_right_to_any_resource_is_found_without_the_entries_of_other_users() {
+        use Operation::Write;
+        let users = Vec::from_iter((0..1_000).map(|number| format!("u{number}")));
+        let mut entries = Vec::from_iter(users.iter().map(|user| ("+", user.as_str(), "t", Write)));
+        entries.push(("+", "*", "open", Write));
+        let mut all = acls(&entries);
+        let looked_at = |all: &Acls| Vec::from_iter(all.of_user("User:u7", ResourceType::Topic).cloned());
+        let found = looked_at(&all);
+        assert_eq!(found.len(), 2);
+        found.iter().for_each(|acl| all.remove(acl));
+        assert_eq!(
+            (looked_at(&all).len(), all.len(), all.by_principal.len()),
+            (0, 999, 999)
+        );
     }
 
     #[test]
