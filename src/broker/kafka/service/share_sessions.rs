@@ -121,15 +121,44 @@ impl From<ShareSessionError> for Failure {
 struct OpenSession {
     session: ShareSession,
     next_epoch: i32,
-    /// Identifies the connection that opened it.
+    /// The connection that opened it.
     connection: Arc<Hangup>,
 }
 
 #[derive(Default, Debug)]
 struct Table {
     entries: BTreeMap<SessionKey, OpenSession>,
+    /// The keys of all entries, by the [`identity`] of their connections. No set is empty.
+    by_connection: BTreeMap<usize, BTreeSet<SessionKey>>,
     bytes: usize,
     opened: u64,
+}
+
+/// No other connection has it while a session keeps this one's [`Hangup`].
+fn identity(connection: &Arc<Hangup>) -> usize {
+    Arc::as_ptr(connection).addr()
+}
+
+impl Table {
+    fn insert(&mut self, key: &SessionKey, entry: OpenSession) {
+        self.remove(key);
+        self.bytes += bytes_of(key, &entry.session.partitions);
+        let of_connection = self.by_connection.entry(identity(&entry.connection)).or_default();
+        of_connection.insert(key.clone());
+        self.entries.insert(key.clone(), entry);
+    }
+
+    fn remove(&mut self, key: &SessionKey) -> Option<ShareSession> {
+        let entry = self.entries.remove(key)?;
+        self.bytes -= bytes_of(key, &entry.session.partitions);
+        let connection = identity(&entry.connection);
+        let of_connection = self.by_connection.get_mut(&connection).expect("every entry is listed");
+        of_connection.remove(key);
+        if of_connection.is_empty() {
+            self.by_connection.remove(&connection);
+        }
+        Some(entry.session)
+    }
 }
 
 /// The share sessions of this node.
@@ -226,7 +255,7 @@ impl ShareSessions {
             }
         }
         let before = replaced.as_ref().map_or(0, |old| bytes_of(key, &old.partitions));
-        table.bytes = self.resized(table.bytes, before, bytes_of(key, &partitions))?;
+        self.resized(table.bytes, before, bytes_of(key, &partitions))?;
         table.opened += 1;
         let holder = replaced.map_or(Holder(table.opened), |old| old.holder);
         let session = ShareSession { holder, partitions };
@@ -235,7 +264,7 @@ impl ShareSessions {
             next_epoch: OPENING + 1,
             connection: Arc::clone(connection),
         };
-        table.entries.insert(key.clone(), entry);
+        table.insert(key, entry);
         Ok(session)
     }
 
@@ -252,9 +281,7 @@ impl ShareSessions {
     ) -> Result<ShareSession, ShareSessionError> {
         let table = &mut *self.table();
         if epoch == CLOSING {
-            let session = table.entries.remove(key).ok_or(ShareSessionError::NotFound)?.session;
-            table.bytes -= bytes_of(key, &session.partitions);
-            return Ok(session);
+            return table.remove(key).ok_or(ShareSessionError::NotFound);
         }
         let entry = table.entries.get_mut(key).ok_or(ShareSessionError::NotFound)?;
         if epoch != entry.next_epoch {
@@ -280,13 +307,12 @@ impl ShareSessions {
     #[must_use]
     pub(crate) fn close_all(&self, connection: &Arc<Hangup>) -> Vec<(Arc<str>, Holder)> {
         let table = &mut *self.table();
-        let closed = (table.entries).extract_if(.., |_, entry| Arc::ptr_eq(&entry.connection, connection));
-        let mut holders = Vec::new();
-        for (key, entry) in closed {
-            table.bytes -= bytes_of(&key, &entry.session.partitions);
-            holders.push((key.group, entry.session.holder));
-        }
-        holders
+        let keys = table.by_connection.get(&identity(connection)).cloned();
+        let close = |key: SessionKey| {
+            let session = table.remove(&key).expect("only entries are listed");
+            (key.group, session.holder)
+        };
+        keys.into_iter().flatten().map(close).collect()
     }
 }
 
@@ -333,7 +359,9 @@ mod tests {
 
         assert_eq!(sessions.open(&a, &second, none, MAX)?.holder, holder);
         assert_eq!(sessions.close_all(&first), []);
+        assert_eq!(sessions.table().by_connection.len(), 1);
         assert_eq!(sessions.close_all(&second), [("g".into(), holder)]);
+        assert!(sessions.table().by_connection.is_empty());
         assert_ne!(sessions.open(&a, &first, none, MAX)?.holder, holder);
         assert!(!sessions.is_open(&a, holder));
         sessions.advance(&a, CLOSING, none)?;
