@@ -40,6 +40,11 @@ pub(super) const COMMITTED_BYTES: usize = 2 * size_of::<(i32, Committed)>();
 /// Memory of a topic without its name and offsets, bytes.
 const TOPIC_BYTES: usize = 2 * size_of::<(String, BTreeMap<i32, Committed>)>() + 200;
 
+/// Memory of a topic among a group's offsets, without those.
+pub(super) fn topic_bytes(topic: &str) -> usize {
+    TOPIC_BYTES + topic.len()
+}
+
 impl Committed {
     /// Where it puts its group in `topic`, which is `None` if no topic of that name is known. Clients commit -1 for no
     /// offset, and the offsets of a deleted topic stay for a moment, although a new one may have its name.
@@ -128,13 +133,13 @@ impl Offsets {
     pub fn put(&mut self, topic: &str, partition: i32, committed: Committed) {
         if partition == MARK {
             if self.marks.insert(topic.to_owned(), committed).is_none() {
-                self.bytes += TOPIC_BYTES + topic.len();
+                self.bytes += topic_bytes(topic);
             }
             return;
         }
         if !self.by_topic.contains_key(topic) {
             self.by_topic.insert(topic.to_owned(), BTreeMap::new());
-            self.bytes += TOPIC_BYTES + topic.len();
+            self.bytes += topic_bytes(topic);
         }
         self.bytes += committed.bytes();
         let partitions = self.by_topic.get_mut(topic);
@@ -146,14 +151,14 @@ impl Offsets {
     /// Removes the offset of a partition, or a mark.
     pub fn remove(&mut self, topic: &str, partition: i32) -> Option<Committed> {
         if partition == MARK {
-            return (self.marks.remove(topic)).inspect(|_| self.bytes -= TOPIC_BYTES + topic.len());
+            return (self.marks.remove(topic)).inspect(|_| self.bytes -= topic_bytes(topic));
         }
         let partitions = self.by_topic.get_mut(topic)?;
         let gone = partitions.remove(&partition);
         self.bytes -= gone.as_ref().map_or(0, Committed::bytes);
         if partitions.is_empty() {
             self.by_topic.remove(topic);
-            self.bytes -= TOPIC_BYTES + topic.len();
+            self.bytes -= topic_bytes(topic);
         }
         assert_eq!(
             self.is_empty(),

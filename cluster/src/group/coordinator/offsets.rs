@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use super::{
     super::{
-        classic::{Group, GroupState},
+        classic::{Group, GroupState, group_bytes},
         error::GroupError,
         modern::{GroupType, ModernGroup},
-        offsets::{Committed, MARK},
+        offsets::{Committed, MARK, topic_bytes},
         records,
     },
     Caller, Coordinator, GroupMemory, Output, Purpose,
@@ -89,7 +89,12 @@ impl Coordinator {
                 committed.bytes().saturating_sub(before)
             })
             .sum();
-        self.check_room_for(user, id, more)
+        let topics = offsets.chunk_by(|one, next| one.0 == next.0).map(|same| &same[0].0);
+        let new_topics = topics.filter(|topic| known.is_none_or(|group| !group.offsets.has_topic(topic)));
+        let of_topics: usize = new_topics.map(|topic| topic_bytes(topic)).sum();
+        let is_founding = known.is_none() && !offsets.is_empty();
+        let of_group = if is_founding { group_bytes(id) } else { 0 };
+        self.check_room_for(user, id, more + of_topics + of_group)
     }
 
     /// Whether the offsets of a group may take `more` bytes.

@@ -179,7 +179,8 @@ fn committed_offsets_take_no_more_memory_than_they_may() {
     assert!(s.groups.taken().offsets <= 30 << 10);
     // Those that are there go on, as far as there is room.
     assert_eq!(commit(&mut s, "g-0", 1, 1 << 10), Ok(()));
-    assert_eq!(commit(&mut s, "g-0", 2, 10 << 10), Err(GroupError::NoRoomForOffsets));
+    let left = (40 << 10) - s.groups.taken().offsets;
+    assert_eq!(commit(&mut s, "g-0", 2, left), Err(GroupError::NoRoomForOffsets));
     assert_eq!(
         commit(&mut s, "g-1", 0, 1 << 10),
         Ok(()),
@@ -188,6 +189,14 @@ fn committed_offsets_take_no_more_memory_than_they_may() {
     s.groups.delete("g-1").expect("it has no members");
     s.groups.delete("g-2").expect("it has no members");
     assert_eq!(commit(&mut s, "new", 0, 10), Ok(()));
+    // A topic takes more than its first offset.
+    let of_one = Vec::from_iter((0..50).map(|partition| ("t".to_owned(), partition, committed(0))));
+    let of_many = Vec::from_iter((0..50).map(|topic| (topic.to_string(), 0, committed(0))));
+    assert_eq!(s.groups.check_room(None, "new", &of_one), Ok(()));
+    assert_eq!(
+        s.groups.check_room(None, "new", &of_many),
+        Err(GroupError::NoRoomForOffsets)
+    );
 }
 
 #[test]
