@@ -24,6 +24,7 @@ use super::{
     error::GroupError,
     member::{GroupMember, Members, Protocols},
     modern::{GroupType, ModernGroup, StreamsGroup, decode_assignment},
+    offered_ids::OfferedIds,
     offsets::Offsets,
     pending::PendingOffsets,
 };
@@ -80,8 +81,7 @@ pub struct Group {
     pub leader: Option<String>,
     /// Its members.
     pub members: Members,
-    /// Member ids that were given out and have not joined yet, and when they expire, ms.
-    pub pending: HashMap<String, i64>,
+    pub(super) offered_ids: OfferedIds,
     /// Member ids of static members, by instance id.
     pub instances: HashMap<String, String>,
     /// Whether a static member has a member id that the log lacks.
@@ -114,7 +114,7 @@ impl Group {
             protocol: None,
             leader: None,
             members: Members::default(),
-            pending: HashMap::new(),
+            offered_ids: OfferedIds::default(),
             instances: HashMap::new(),
             has_unwritten_static_id: false,
             rebalance_deadline: i64::MAX,
@@ -184,15 +184,14 @@ impl Group {
     /// group then stays for its offsets.
     #[must_use]
     pub fn members_bytes(&self) -> usize {
-        if self.member_count() == 0 && self.pending.is_empty() && self.has_offsets() {
+        if self.member_count() == 0 && self.offered_ids.is_empty() && self.has_offsets() {
             return 0;
         }
-        let pending = self.pending.keys().map(|id| size_of::<(String, i64)>() + id.len());
         let protocols = [&self.protocol_type, &self.protocol].map(|p| p.as_ref().map_or(0, String::len));
         group_bytes(&self.id)
             + protocols.iter().sum::<usize>()
-            + pending.sum::<usize>()
-            + self.members.iter().map(GroupMember::bytes).sum::<usize>()
+            + self.offered_ids.bytes()
+            + self.members.bytes()
             + self.any_modern().map_or(0, ModernGroup::members_bytes)
     }
 
@@ -291,7 +290,7 @@ impl Group {
     /// Whether every member waits in JoinGroup and no handed-out id is outstanding.
     #[must_use]
     pub(crate) fn all_joined(&self) -> bool {
-        self.pending.is_empty() && self.members.iter().all(|m| m.awaiting_join.is_some())
+        self.offered_ids.is_empty() && self.members.joining() == self.members.len()
     }
 
     /// Whether all other members support one of these protocols.

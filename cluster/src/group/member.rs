@@ -1,6 +1,6 @@
 //! The members of a classic group, and the protocols that they have in common.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use bytes::Bytes;
 
@@ -109,6 +109,15 @@ impl GroupMember {
         self.has_hung_up || self.awaiting_join.is_none() && self.awaiting_sync.is_none()
     }
 
+    fn expiry(&self) -> Option<i64> {
+        self.can_expire().then_some(self.session_deadline)
+    }
+
+    /// Begins its session again.
+    pub(super) fn prolong(&mut self, now: i64) {
+        self.session_deadline = now + i64::from(self.session_timeout_ms);
+    }
+
     /// Length of its ids, its client id and its host, bytes.
     fn names(&self) -> usize {
         self.id.len() + self.instance_id.as_ref().map_or(0, String::len) + self.client_id.len() + self.client_host.len()
@@ -125,14 +134,45 @@ impl GroupMember {
     }
 }
 
-/// The members of a group, by member id.
+/// What follows from all members of a group, and is kept so that a request need not visit them.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+struct MemberTally {
+    bytes: usize,
+    /// The JoinGroup requests that wait, with the ids of their members.
+    joining: BTreeSet<(ReplyId, String)>,
+}
+
+impl MemberTally {
+    fn add(&mut self, member: &GroupMember) {
+        self.bytes += member.bytes();
+        if let Some(reply) = member.awaiting_join {
+            self.joining.insert((reply, member.id.clone()));
+        }
+    }
+
+    fn subtract(&mut self, member: &GroupMember) {
+        self.bytes -= member.bytes();
+        if let Some(reply) = member.awaiting_join {
+            self.joining.remove(&(reply, member.id.clone()));
+        }
+    }
+}
+
+/// The members of a group, by member id. The cost of a request does not depend on their number.
 ///
-/// Invariant: `protocol_counts` is how many members support each protocol. So the cost of a join
-/// depends on the protocols that it names, and not on those of all members.
+/// Invariants: `protocol_counts` is how many members support each protocol, and `tally` is that of all members. No
+/// session ends before `first_expiry`.
 #[derive(Clone, Default, Debug)]
 pub struct Members {
     by_id: BTreeMap<String, GroupMember>,
     protocol_counts: HashMap<String, usize>,
+    tally: MemberTally,
+    /// A prolonged session leaves it as it is, until [`find_first_expiry`](Self::find_first_expiry).
+    first_expiry: Option<i64>,
+}
+
+fn earlier(first_expiry: Option<i64>, member: &GroupMember) -> Option<i64> {
+    first_expiry.into_iter().chain(member.expiry()).min()
 }
 
 impl Members {
@@ -142,9 +182,50 @@ impl Members {
         self.by_id.get(id)
     }
 
-    /// A member by its id. Its protocols are changed by [`set_protocols`](Self::set_protocols).
-    pub(super) fn get_mut(&mut self, id: &str) -> Option<&mut GroupMember> {
-        self.by_id.get_mut(id)
+    /// Changes a member, but not its protocols: [`set_protocols`](Self::set_protocols) does that.
+    pub(super) fn change<T>(&mut self, id: &str, change: impl FnOnce(&mut GroupMember) -> T) -> Option<T> {
+        let member = self.by_id.get_mut(id)?;
+        self.tally.subtract(member);
+        let result = change(member);
+        self.tally.add(member);
+        self.first_expiry = earlier(self.first_expiry, member);
+        Some(result)
+    }
+
+    /// As [`change`](Self::change), for all members.
+    pub(super) fn change_all(&mut self, mut change: impl FnMut(&mut GroupMember)) {
+        for member in self.by_id.values_mut() {
+            self.tally.subtract(member);
+            change(member);
+            self.tally.add(member);
+        }
+        self.find_first_expiry();
+    }
+
+    /// Memory of all members, bytes.
+    pub(super) fn bytes(&self) -> usize {
+        self.tally.bytes
+    }
+
+    /// Number of members whose JoinGroup request waits.
+    pub(super) fn joining(&self) -> usize {
+        self.tally.joining.len()
+    }
+
+    /// The id of the member whose JoinGroup request this is, while it waits.
+    pub(super) fn joining_with(&self, reply: ReplyId) -> Option<String> {
+        let (found, id) = self.tally.joining.range((reply, String::new())..).next()?;
+        (*found == reply).then(|| id.clone())
+    }
+
+    /// A time before which no session ends, ms; `None` if none can end.
+    pub(super) fn first_expiry(&self) -> Option<i64> {
+        self.first_expiry.filter(|_| !self.is_empty())
+    }
+
+    /// Makes [`first_expiry`](Self::first_expiry) exact, by a visit of all members.
+    pub(super) fn find_first_expiry(&mut self) {
+        self.first_expiry = self.iter().filter_map(GroupMember::expiry).min();
     }
 
     /// Whether there is a member with this id.
@@ -170,11 +251,6 @@ impl Members {
         self.by_id.values()
     }
 
-    /// All members. Their protocols are changed by [`set_protocols`](Self::set_protocols).
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut GroupMember> {
-        self.by_id.values_mut()
-    }
-
     /// Adds a member, or replaces the one with its id.
     pub(super) fn insert(&mut self, member: GroupMember) {
         self.remove(&member.id);
@@ -184,12 +260,15 @@ impl Members {
                 None => _ = self.protocol_counts.insert(name.to_owned(), 1),
             }
         }
+        self.tally.add(&member);
+        self.first_expiry = earlier(self.first_expiry(), &member);
         self.by_id.insert(member.id.clone(), member);
     }
 
     /// Removes a member.
     pub(super) fn remove(&mut self, id: &str) -> Option<GroupMember> {
         let member = self.by_id.remove(id)?;
+        self.tally.subtract(&member);
         for name in member.protocols.distinct() {
             match self.protocol_counts.get_mut(name) {
                 Some(count) if *count > 1 => *count -= 1,
@@ -206,7 +285,7 @@ impl Members {
         }
     }
 
-    /// Checks the counts of protocols against the members.
+    /// Checks the invariants.
     pub(super) fn assert_counts(&self) {
         if is_fully_checked(self.len() * self.protocol_counts.len()) {
             let mut counts = HashMap::new();
@@ -214,6 +293,15 @@ impl Members {
                 *counts.entry(name.to_owned()).or_default() += 1;
             }
             assert_eq!(self.protocol_counts, counts, "the protocols of a group are miscounted");
+            let mut tally = MemberTally::default();
+            self.iter().for_each(|member| tally.add(member));
+            assert_eq!(self.tally, tally, "the members of a group are miscounted");
+            let is_foreseen = |expiry| self.first_expiry.is_some_and(|first| first <= expiry);
+            assert!(
+                self.iter().filter_map(GroupMember::expiry).all(is_foreseen),
+                "a session ends before {:?}",
+                self.first_expiry
+            );
         }
     }
 
@@ -245,5 +333,48 @@ impl Members {
         }
         let most = votes.into_iter().max_by_key(|(_, count)| *count);
         most.map(|(name, _)| name.to_owned())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_of_one_member_keeps_what_a_request_needs_of_all() {
+        let mut members = Members::default();
+        for number in 0..3 {
+            members.insert(GroupMember {
+                id: number.to_string(),
+                instance_id: None,
+                client_id: String::new(),
+                client_host: String::new(),
+                session_timeout_ms: 100,
+                rebalance_timeout_ms: 100,
+                protocols: vec![("range".to_owned(), Bytes::new())].into(),
+                assignment: Bytes::new(),
+                awaiting_join: Some(10 + number),
+                awaiting_sync: None,
+                has_hung_up: false,
+                session_deadline: 100,
+            });
+        }
+        assert_eq!((members.joining(), members.first_expiry()), (3, None));
+        assert_eq!(members.joining_with(11).as_deref(), Some("1"));
+
+        let before = members.bytes();
+        members.change("1", |member| {
+            member.awaiting_join = None;
+            member.assignment = vec![0; 2 * MEMBER_LEAST].into();
+        });
+        assert_eq!((members.joining(), members.joining_with(11)), (2, None));
+        assert!(members.bytes() > before + MEMBER_LEAST);
+
+        // A heartbeat visits no other member, so the group is looked at too early once.
+        members.change("1", |member| member.prolong(50));
+        assert_eq!(members.first_expiry(), Some(100));
+        members.find_first_expiry();
+        assert_eq!(members.first_expiry(), Some(150));
+        members.assert_counts();
     }
 }

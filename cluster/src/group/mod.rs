@@ -15,6 +15,7 @@ mod error;
 mod fields;
 pub mod member;
 pub mod modern;
+mod offered_ids;
 pub mod offsets;
 pub mod pattern;
 pub mod pending;

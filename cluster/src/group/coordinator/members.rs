@@ -11,7 +11,7 @@ use super::{
     super::{
         classic::{Group, GroupState, group_bytes, parse_subscription},
         error::GroupError,
-        member::{GroupMember, member_bytes},
+        member::member_bytes,
         modern::GroupType,
     },
     Caller, Coordinator, Join, Joined, Output, Purpose, ReplyId, Synced, persist,
@@ -81,7 +81,7 @@ impl Coordinator {
         let known = group.members.contains(&join.member_id);
         if !known && group.members.len() >= max_size {
             // The rebalance no longer waits for this member.
-            if group.pending.remove(&join.member_id).is_some() {
+            if group.offered_ids.remove(&join.member_id) {
                 self.try_complete_join(&join.group, now);
             }
             return refuse(GroupError::GroupFull);
@@ -97,7 +97,7 @@ impl Coordinator {
         let Some(group) = self.groups.get_mut(&join.group) else {
             return refuse(GroupError::GroupNotFound);
         };
-        if group.pending.remove(&join.member_id).is_some() {
+        if group.offered_ids.remove(&join.member_id) {
             if !has_room {
                 // The rebalance no longer waits for this member.
                 self.try_complete_join(&join.group, now);
@@ -182,8 +182,8 @@ impl Coordinator {
             // Until it joins with the id, it holds a rebalance up no longer than its session
             // (KIP-394).
             group
-                .pending
-                .insert(new_id.clone(), now + i64::from(join.session_timeout_ms));
+                .offered_ids
+                .insert(&new_id, now + i64::from(join.session_timeout_ms));
             return Err((GroupError::MemberIdRequired, Some(new_id)));
         }
         self.add_member(reply, join, new_id, now);
@@ -262,9 +262,7 @@ impl Coordinator {
             self.outputs.push_back(Output::Joined(id, reply, Ok(response)));
             return;
         }
-        if let Some(member) = group.members.get_mut(&new_id) {
-            member.awaiting_join = Some(reply);
-        }
+        (group.members).change(&new_id, |member| member.awaiting_join = Some(reply));
         self.prepare_rebalance(&id, now);
     }
 
@@ -273,11 +271,11 @@ impl Coordinator {
         let Some(group) = self.groups.get_mut(&id) else { return };
         let is_leader = group.leader.as_deref() == Some(join.member_id.as_str());
         let state = group.state;
-        let Some(member) = group.members.get_mut(&join.member_id) else {
-            return;
-        };
-        let same = member.protocols == join.protocols;
-        member.session_deadline = now + i64::from(join.session_timeout_ms);
+        let same = group.members.change(&join.member_id, |member| {
+            member.session_deadline = now + i64::from(join.session_timeout_ms);
+            member.protocols == join.protocols
+        });
+        let Some(same) = same else { return };
         let responds_at_once = same
             && match state {
                 // The member seems to have missed the response, so it is repeated.
@@ -290,14 +288,16 @@ impl Coordinator {
             self.outputs.push_back(Output::Joined(id, reply, Ok(response)));
             return;
         }
-        member.client_id = join.client_id;
-        member.client_host = join.client_host;
-        member.session_timeout_ms = join.session_timeout_ms;
-        member.rebalance_timeout_ms = join.rebalance_timeout_ms;
-        let older = member.awaiting_join.replace(reply);
-        member.has_hung_up = false;
+        let older = group.members.change(&join.member_id, |member| {
+            member.client_id = join.client_id;
+            member.client_host = join.client_host;
+            member.session_timeout_ms = join.session_timeout_ms;
+            member.rebalance_timeout_ms = join.rebalance_timeout_ms;
+            member.has_hung_up = false;
+            member.awaiting_join.replace(reply)
+        });
         group.members.set_protocols(&join.member_id, join.protocols);
-        if let Some(older) = older {
+        if let Some(older) = older.flatten() {
             let response = Err((GroupError::UnknownMember, join.member_id));
             self.outputs.push_back(Output::Joined(id.clone(), older, response));
         }
@@ -307,11 +307,13 @@ impl Coordinator {
     /// The client of a JoinGroup request has hung up. If the member has not joined again when its
     /// session ends, it is removed; the rebalance may end much later.
     pub fn hung_up(&mut self, id: &str, reply: ReplyId, now: i64) {
-        let group = self.groups.get_mut(id);
-        let waiting = group.and_then(|g| g.members.iter_mut().find(|m| m.awaiting_join == Some(reply)));
-        if let Some(member) = waiting {
-            member.has_hung_up = true;
-            member.session_deadline = now + i64::from(member.session_timeout_ms);
+        if let Some(group) = self.groups.get_mut(id)
+            && let Some(member_id) = group.members.joining_with(reply)
+        {
+            group.members.change(&member_id, |member| {
+                member.has_hung_up = true;
+                member.prolong(now);
+            });
         }
         self.arm(id);
     }
@@ -329,7 +331,7 @@ impl Coordinator {
                 group.enter(GroupState::PreparingRebalance, now);
             }
             GroupState::Stable | GroupState::CompletingRebalance => {
-                for member in group.members.iter_mut() {
+                group.members.change_all(|member| {
                     if let Some(waiting) = member.awaiting_sync.take() {
                         let response = Err(GroupError::RebalanceInProgress);
                         self.outputs.push_back(Output::Synced(id.to_owned(), waiting, response));
@@ -337,7 +339,7 @@ impl Coordinator {
                     if group.state == GroupState::CompletingRebalance {
                         member.assignment = Bytes::new();
                     }
-                }
+                });
                 group.rebalance_deadline = now + group.rebalance_timeout_ms();
                 group.initial_delay_until = None;
                 group.enter(GroupState::PreparingRebalance, now);
@@ -373,13 +375,13 @@ impl Coordinator {
         for member in gone {
             group.members.remove(&member);
         }
-        if !group.members.is_empty() && group.members.iter().all(|m| m.awaiting_join.is_none()) {
+        if !group.members.is_empty() && group.members.joining() == 0 {
             // Only static members, none of them here: nobody could assign. Wait on.
             group.rebalance_deadline = now + group.rebalance_timeout_ms();
             return;
         }
         group.generation += 1;
-        group.pending.retain(|_, expiry| *expiry > now);
+        group.offered_ids.expire(now);
         if group.members.is_empty() {
             group.leader = None;
             group.protocol = None;
@@ -406,13 +408,14 @@ impl Coordinator {
         let ids: Vec<String> = group.members.iter().map(|m| m.id.clone()).collect();
         for member_id in ids {
             let response = joined(group, &member_id, false);
-            if let Some(member) = group.members.get_mut(&member_id) {
-                member.session_deadline = now + i64::from(member.session_timeout_ms);
+            let waiting = group.members.change(&member_id, |member| {
+                member.prolong(now);
                 member.has_hung_up = false;
-                if let Some(reply) = member.awaiting_join.take() {
-                    self.outputs
-                        .push_back(Output::Joined(id.to_owned(), reply, Ok(response)));
-                }
+                member.awaiting_join.take()
+            });
+            if let Some(reply) = waiting.flatten() {
+                self.outputs
+                    .push_back(Output::Joined(id.to_owned(), reply, Ok(response)));
             }
         }
     }
@@ -466,13 +469,11 @@ impl Coordinator {
             GroupState::PreparingRebalance => return Err(GroupError::RebalanceInProgress),
             _ if is_inconsistent => return Err(GroupError::InconsistentProtocol),
             GroupState::Stable => {
-                let member = group
-                    .members
-                    .get_mut(caller.member_id)
-                    .ok_or(GroupError::UnknownMember)?;
-                member.session_deadline = now + i64::from(member.session_timeout_ms);
-                let assignment = member.assignment.clone();
-                let response = synced(group, assignment);
+                let assignment = group.members.change(caller.member_id, |member| {
+                    member.prolong(now);
+                    member.assignment.clone()
+                });
+                let response = synced(group, assignment.ok_or(GroupError::UnknownMember)?);
                 self.outputs
                     .push_back(Output::Synced(id.to_owned(), reply, Ok(response)));
                 return Ok(());
@@ -486,41 +487,37 @@ impl Coordinator {
                 .members
                 .iter()
                 .map(|m| m.bytes_with(assigned.get(m.id.as_str()).copied().unwrap_or(0)));
-            let before = group.members.iter().map(GroupMember::bytes).sum();
-            let more = after.sum::<usize>().saturating_sub(before);
+            let more = after.sum::<usize>().saturating_sub(group.members.bytes());
             if !self.has_room(id, Purpose::Growth, more) {
                 return Err(GroupError::NoRoom);
             }
         }
         let group = self.groups.get_mut(id).ok_or(GroupError::UnknownMember)?;
-        if let Some(member) = group.members.get_mut(caller.member_id)
-            && let Some(older) = member.awaiting_sync.replace(reply)
-        {
+        let older = (group.members).change(caller.member_id, |member| member.awaiting_sync.replace(reply));
+        if let Some(older) = older.flatten() {
             let response = Err(GroupError::RebalanceInProgress);
             self.outputs.push_back(Output::Synced(id.to_owned(), older, response));
         }
         if !is_leader {
             return Ok(());
         }
-        for member in group.members.iter_mut() {
-            member.assignment = Bytes::new();
-        }
+        group.members.change_all(|member| member.assignment = Bytes::new());
         for (member_id, assignment) in assignments {
-            if let Some(member) = group.members.get_mut(&member_id) {
-                member.assignment = assignment;
-            }
+            group
+                .members
+                .change(&member_id, |member| member.assignment = assignment);
         }
         group.enter(GroupState::Stable, now);
         group.sync_deadline = i64::MAX;
         let record = persist(group);
         self.outputs.push_back(record);
         let mut responses = Vec::new();
-        for member in group.members.iter_mut() {
+        group.members.change_all(|member| {
             if let Some(waiting) = member.awaiting_sync.take() {
-                member.session_deadline = now + i64::from(member.session_timeout_ms);
+                member.prolong(now);
                 responses.push((waiting, member.assignment.clone()));
             }
-        }
+        });
         for (waiting, assignment) in responses {
             let response = synced(group, assignment);
             self.outputs
@@ -547,9 +544,7 @@ impl Coordinator {
         }
         self.check_member(id, caller)?;
         let group = self.groups.get_mut(id).ok_or(GroupError::UnknownMember)?;
-        if let Some(member) = group.members.get_mut(caller.member_id) {
-            member.session_deadline = now + i64::from(member.session_timeout_ms);
-        }
+        group.members.change(caller.member_id, |member| member.prolong(now));
         match group.state {
             GroupState::Empty => Err(GroupError::UnknownMember),
             GroupState::PreparingRebalance => Err(GroupError::RebalanceInProgress),
@@ -579,7 +574,7 @@ impl Coordinator {
             }
             None => member_id.to_owned(),
         };
-        if group.pending.remove(&member_id).is_some() {
+        if group.offered_ids.remove(&member_id) {
             self.try_complete_join(id, now);
         } else if group.members.contains(&member_id) {
             self.remove_member(id, &member_id, now);

@@ -366,9 +366,7 @@ impl Coordinator {
         for id in ids {
             self.modern_loaded(&id, now);
             if let Some(group) = self.groups.get_mut(&id) {
-                for member in group.members.iter_mut() {
-                    member.session_deadline = now + i64::from(member.session_timeout_ms);
-                }
+                group.members.change_all(|member| member.prolong(now));
                 if group.state == GroupState::PreparingRebalance {
                     group.rebalance_deadline = now + group.rebalance_timeout_ms();
                 }
@@ -383,10 +381,10 @@ impl Coordinator {
             if let Some(modern) = &mut group.modern {
                 modern.excuse_members(refused_ms);
             }
-            for member in group.members.iter_mut() {
+            group.members.change_all(|member| {
                 let earliest = refused_ms + i64::from(member.session_timeout_ms);
                 member.session_deadline = member.session_deadline.max(earliest);
-            }
+            });
             let earliest = refused_ms + group.rebalance_timeout_ms();
             group.rebalance_deadline = group.rebalance_deadline.max(earliest);
             group.sync_deadline = group.sync_deadline.max(earliest);
@@ -457,11 +455,11 @@ impl Coordinator {
             GroupState::CompletingRebalance => next = next.min(group.sync_deadline),
             GroupState::Empty | GroupState::Stable => {}
         }
-        for member in group.members.iter().filter(|m| m.can_expire()) {
-            next = next.min(member.session_deadline);
+        if let Some(expiry) = group.members.first_expiry() {
+            next = next.min(expiry);
         }
-        if let Some(expiry) = group.pending.values().min() {
-            next = next.min(*expiry);
+        if let Some(expiry) = group.offered_ids.first_expiry() {
+            next = next.min(expiry);
         }
         if next < self.armed.get(id).copied().unwrap_or(i64::MAX) {
             self.armed.insert(id.to_owned(), next);
@@ -487,7 +485,7 @@ impl Coordinator {
             return self.downgrade_if_due(id, now);
         }
         let Some(group) = self.groups.get_mut(id) else { return };
-        group.pending.retain(|_, expiry| *expiry > now);
+        group.offered_ids.expire(now);
         let late_to_sync = group.state == GroupState::CompletingRebalance && group.sync_deadline <= now;
         let expired: Vec<String> = group
             .members
@@ -499,6 +497,7 @@ impl Coordinator {
             self.remove_member(id, &member, now);
         }
         let Some(group) = self.groups.get_mut(id) else { return };
+        group.members.find_first_expiry();
         if group.state != GroupState::PreparingRebalance {
             return;
         }

@@ -53,9 +53,7 @@ impl Coordinator {
         if group.state == GroupState::CompletingRebalance {
             return Err(GroupError::RebalanceInProgress);
         }
-        if let Some(member) = group.members.get_mut(caller.member_id) {
-            member.session_deadline = now + i64::from(member.session_timeout_ms);
-        }
+        group.members.change(caller.member_id, |member| member.prolong(now));
         Ok(())
     }
 
@@ -262,7 +260,7 @@ fn expired_partitions(group: &Group, retention: i64, now: i64) -> impl Iterator<
 /// Says which offsets of a group have expired; `None` if it keeps all for now.
 fn expired_offset(group: &Group, retention: i64, now: i64) -> Option<impl Fn(&str, &Committed) -> bool + use<>> {
     let subscribed = match group.state {
-        GroupState::Empty if group.pending.is_empty() => None,
+        GroupState::Empty if group.offered_ids.is_empty() => None,
         GroupState::Stable => Some(group.subscribed_topics()?),
         _ => return None,
     };
@@ -281,7 +279,7 @@ fn expired_offset(group: &Group, retention: i64, now: i64) -> Option<impl Fn(&st
 
 /// Whether a group has nothing left, and had no members for a while.
 fn is_over(group: &Group, retention: i64, now: i64) -> bool {
-    let is_empty = group.state == GroupState::Empty && group.pending.is_empty() && !group.has_offsets();
+    let is_empty = group.state == GroupState::Empty && group.offered_ids.is_empty() && !group.has_offsets();
     is_empty && now - group.state_since >= retention.min(60_000)
 }
 

@@ -143,7 +143,7 @@ impl Coordinator {
                 group.offsets.put(topic, partition, offset.clone());
             }
             // The transaction alone made this group, so the log needs no tombstone.
-            if group.protocol_type.is_none() && group.pending.is_empty() && !group.has_offsets() {
+            if group.protocol_type.is_none() && group.offered_ids.is_empty() && !group.has_offsets() {
                 self.take_group(id);
             }
         }
