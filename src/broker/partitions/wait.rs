@@ -196,6 +196,20 @@ impl NewsMarks {
             unmarked: (0..partitions).collect(),
         }
     }
+
+    /// The positions that have news, ascending. `idle` is asked about those that have no mark, and returns
+    /// what takes the mark of one without news.
+    fn find_news<F: FnOnce(Mark)>(&mut self, mut idle: impl FnMut(usize) -> Option<F>) -> Vec<usize> {
+        self.unmarked.append(&mut self.receiver.take_changed());
+        self.unmarked.sort_unstable();
+        self.unmarked.dedup();
+        self.unmarked.retain(|place| {
+            let Some(leave) = idle(*place) else { return true };
+            leave(self.receiver.arm(*place));
+            false
+        });
+        self.unmarked.clone()
+    }
 }
 
 /// Waits until some partitions have records at or after the given offsets, or can no longer be read
@@ -219,21 +233,13 @@ pub(crate) async fn wait_for_news<P: Platform>(
     };
     // Only the partitions' shard takes it, so nobody ever waits for it.
     let lock = || marks.lock().unwrap_or_else(PoisonError::into_inner);
-    let find_news = |NewsMarks { receiver, unmarked }: &mut NewsMarks| {
-        unmarked.append(&mut receiver.take_changed());
-        unmarked.sort_unstable();
-        unmarked.dedup();
-        unmarked.retain(|place| match replication.slot(&reads[*place].key) {
-            Some(slot) if !has_news(&slot, &reads[*place]) => {
-                slot.partition.waits.add_mark(receiver.arm(*place));
-                false
-            }
-            _ => true,
-        });
-        unmarked.clone()
+    let idle = |place: usize| {
+        let read = &reads[place];
+        let slot = replication.slot(&read.key).filter(|slot| !has_news(slot, read))?;
+        Some(move |mark| slot.partition.waits.add_mark(mark))
     };
     loop {
-        let news = find_news(&mut lock());
+        let news = lock().find_news(idle);
         // Partitions that wait for the store end no wait. They are read with any others, to get their turn.
         let has_download = has_download(replication, news.iter().map(|place| &reads[*place]));
         let waiting_slot = |place: &usize| {
@@ -261,5 +267,33 @@ pub(crate) async fn wait_for_news<P: Platform>(
             Poll::Pending
         })
         .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    #[test]
+    fn a_push_visits_only_the_partitions_that_have_changed() {
+        let mut marks = NewsMarks::new(1_000);
+        let left = &RefCell::new(vec![None; 1_000]);
+        // Returns the news, and the number of visits.
+        let mut look = |with_records: Option<usize>| {
+            let mut visits = 0;
+            let news = marks.find_news(|place| {
+                visits += 1;
+                (with_records != Some(place)).then_some(move |mark| left.borrow_mut()[place] = Some(mark))
+            });
+            (news, visits)
+        };
+        assert_eq!(look(None), (vec![], 1_000));
+        assert_eq!(look(None), (vec![], 0));
+        left.borrow_mut()[7].take().expect("it is idle").trigger();
+        assert_eq!(look(Some(7)), (vec![7], 1));
+        assert_eq!(look(None), (vec![], 1));
+        assert_eq!(look(None), (vec![], 0));
     }
 }

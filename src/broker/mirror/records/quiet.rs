@@ -68,3 +68,32 @@ impl<T> QuietPartitions<T> {
         asked
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use millrace_net::kafka::messages::fetch::FetchPartition;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_round_looks_only_at_the_partitions_that_a_response_has_named() {
+        let topic = Uuid::nil();
+        let key = |partition| PartitionKey { topic, partition };
+        let entry = |partition: u32| FetchedPartition {
+            topic: "t".into(),
+            topic_id: topic,
+            partition: FetchPartition {
+                partition: partition.cast_signed(),
+                ..Default::default()
+            },
+        };
+        let all = || (0..1_000).map(key).collect();
+        let mut quiet = QuietPartitions::default();
+        assert_eq!(quiet.awake(all).len(), 1_000);
+        (1..1_000).for_each(|partition| quiet.rest(&entry(partition), key(partition), partition));
+        assert_eq!(*quiet.awake(all), BTreeSet::from([key(0)]));
+        assert_eq!(quiet.wake(&entry(7)), 7);
+        assert_eq!(*quiet.awake(all), BTreeSet::from([key(0), key(7)]));
+    }
+}
