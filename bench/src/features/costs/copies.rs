@@ -77,28 +77,35 @@ pub(super) fn mirror_topics(site: &mut Site, topics: u32) -> Outcome<()> {
     Ok(())
 }
 
-/// A tiered topic of a new broker, whose store is a folder.
+/// A tiered topic of a new broker.
 struct TieredTopic {
     name: ByteString,
     records: i64,
 }
 
 impl TieredTopic {
-    /// Its uploads are paused.
+    /// One whose store is a folder. Its uploads are paused.
     fn filled(site: &mut Site, megabytes: u32) -> Outcome<Self> {
         site.discard_brokers();
         let store = site.folder.join("store");
         compare::settle(&store)?;
         fs::create_dir(&store)?;
+        Self::filled_with(
+            site,
+            megabytes,
+            &[&format!("remote.storage.url=file://{}", store.display())],
+        )
+    }
+
+    fn filled_with(site: &mut Site, megabytes: u32, store_settings: &[&str]) -> Outcome<Self> {
         // Short intervals, so that the wait for the leader's next look is not measured.
-        let settings = [
-            &format!("remote.storage.url=file://{}", store.display()),
+        let intervals = [
             "remote.log.manager.task.interval.ms=10",
             "remote.storage.upload.interval.ms=10",
             "remote.storage.backup.interval.ms=500",
             "remote.storage.backup.retention.ms=3600000",
         ];
-        site.start(1, &settings)?;
+        site.start(1, &[store_settings, &intervals].concat())?;
         let configs = [("remote.storage.enable", "true"), ("remote.log.copy.disable", "true")];
         let name = site.topic(1, 1, &configs)?;
         let records = write_megabytes(&site.address, &name, megabytes)?;
@@ -134,6 +141,37 @@ pub(super) fn tier(site: &mut Site, megabytes: u32) -> Outcome<()> {
     command.args(["-c", script, "sh"]).args([&original, &copy]);
     site.time_with_programs(|_| host::run(&mut command))?;
     check("copied bytes", fs::metadata(&copy)?.len(), bytes as u64)
+}
+
+pub(super) fn tier_s3(site: &mut Site, megabytes: u32) -> Outcome<()> {
+    const REGION: &str = "us-east-1";
+    let options = site.options;
+    let needs = "this row needs --s3 and --s3-credentials";
+    let (url, credentials) = options.s3.as_ref().zip(options.s3_credentials.as_ref()).ok_or(needs)?;
+    let credentials = credentials.canonicalize()?;
+    let (endpoint, bucket) = url.rsplit_once('/').ok_or("--s3 names no bucket")?;
+    let name = unique_name();
+    if site.side != Side::Peer {
+        site.discard_brokers();
+        let settings = [
+            format!("remote.storage.url=s3://{bucket}/{name}"),
+            format!("remote.storage.endpoint={endpoint}"),
+            format!("remote.storage.region={REGION}"),
+            format!("remote.storage.credentials.file={}", credentials.display()),
+        ];
+        let topic = TieredTopic::filled_with(site, megabytes, &settings.each_ref().map(String::as_str))?;
+        return site.time(|site| topic.upload(&site.address));
+    }
+    let original = site.file("original")?;
+    fs::write(&original, vec![b'x'; megabytes as usize * 1_000_000])?;
+    // The keys go through a pipe, because all users can see a program's arguments.
+    let script = r#". "$1" && cksum "$2" &&
+        echo "user = $AWS_ACCESS_KEY_ID:$AWS_SECRET_ACCESS_KEY" | curl --config - --silent --show-error --fail \
+        --aws-sigv4 "aws:amz:$4:s3" --header "x-amz-content-sha256: UNSIGNED-PAYLOAD" --upload-file "$2" "$3""#;
+    let mut command = Command::new("sh");
+    command.args(["-c", script, "sh"]).args([&credentials, &original]);
+    command.args([&format!("{url}/{name}"), REGION]);
+    site.time_with_programs(|_| host::run(&mut command))
 }
 
 pub(super) fn tiered_read(site: &mut Site, megabytes: u32) -> Outcome<()> {

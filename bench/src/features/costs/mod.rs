@@ -4,11 +4,13 @@
 //! A row of [`ROWS`] is a function. It gets a [`Site`] and a size, prepares its input, lets the site time the work, and
 //! fails unless all of the work was done. The same function runs for this build, the baseline and the peer.
 
+mod clients;
 mod cluster;
 mod connections;
 mod copies;
 mod groups;
 mod logins;
+mod members;
 mod records;
 mod registry;
 mod requests;
@@ -30,7 +32,7 @@ use clap::{
 
 use self::{
     results::Results,
-    rows::{Peer, ROWS, Row},
+    rows::{Peer, ROWS, Row, S3_ROW},
     site::{Side, Site},
 };
 use crate::{Outcome, compare, entrants::Builds, target};
@@ -68,6 +70,12 @@ pub(crate) struct Options {
     /// A process of that registry, to report its CPU time. May be repeated.
     #[arg(long, value_name = "PID", requires = "peer_registry")]
     peer_registry_pid: Vec<u32>,
+    /// A bucket of an S3 server, as http://HOST:PORT/BUCKET, for `tier-s3`. It keeps that row's objects.
+    #[arg(long, value_name = "URL", requires = "s3_credentials")]
+    s3: Option<String>,
+    /// A file that sets AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for that bucket.
+    #[arg(long, value_name = "FILE", requires = "s3")]
+    s3_credentials: Option<PathBuf>,
     /// Folder with the jars of Kafka Streams and the tests' class `Counts`, for `streams-failover`.
     #[arg(long, value_name = "DIR", default_value = "target/test-tools/java/streams")]
     streams: PathBuf,
@@ -104,7 +112,10 @@ pub(crate) fn run(options: &Options) -> Outcome<()> {
         let version = target::checked_version(binary)?;
         results.circumstances.push(format!("{}: {version}", binary.display()));
     }
-    let is_chosen = |row: &&Row| options.rows.is_empty() || options.rows.iter().any(|name| name == row.name);
+    let is_chosen = |row: &&Row| match options.rows.is_empty() {
+        true => row.name != S3_ROW || options.s3.is_some(),
+        false => options.rows.iter().any(|name| name == row.name),
+    };
     for row in ROWS.iter().filter(is_chosen) {
         let folder = options.dir.canonicalize()?.join("brokers").join(row.name);
         match measure(options, row, &folder, &mut results) {

@@ -1,6 +1,8 @@
 //! The table of rows.
 
-use super::{cluster, connections, copies, groups, logins, records, registry, rules, site::Site, streams};
+use super::{
+    clients, cluster, connections, copies, groups, logins, members, records, registry, rules, site::Site, streams,
+};
 use crate::Outcome;
 
 /// What a row is compared with.
@@ -37,6 +39,9 @@ pub(super) struct Row {
     /// Does the work for one size.
     pub run: fn(&mut Site, u32) -> Outcome<()>,
 }
+
+/// The row that needs `--s3`.
+pub(super) const S3_ROW: &str = "tier-s3";
 
 pub(super) const ROWS: &[Row] = &[
     Row {
@@ -80,6 +85,27 @@ pub(super) const ROWS: &[Row] = &[
         size: 10_000,
         peer: Peer::Kafka,
         run: records::recent,
+    },
+    Row {
+        name: "librdkafka",
+        work: "librdkafka writes N MB to 8 partitions, and reads them",
+        size: 20,
+        peer: Peer::Kafka,
+        run: clients::librdkafka,
+    },
+    Row {
+        name: "java",
+        work: "The same with Kafka's Java client",
+        size: 20,
+        peer: Peer::Kafka,
+        run: clients::java,
+    },
+    Row {
+        name: "rust",
+        work: "The same with millrace-client",
+        size: 20,
+        peer: Peer::Kafka,
+        run: clients::rust,
     },
     Row {
         name: "consume",
@@ -159,6 +185,13 @@ pub(super) const ROWS: &[Row] = &[
         run: copies::tier,
     },
     Row {
+        name: S3_ROW,
+        work: "Upload N MB to the bucket of `--s3`",
+        size: 20,
+        peer: Peer::Tool("curl and cksum"),
+        run: copies::tier_s3,
+    },
+    Row {
         name: "tiered-read",
         work: "Read N MB that only a folder has",
         size: 20,
@@ -234,6 +267,20 @@ pub(super) const ROWS: &[Row] = &[
         size: 1_000,
         peer: Peer::Kafka,
         run: groups::list,
+    },
+    Row {
+        name: "rebalance",
+        work: "Three rebalances of a classic group of N members",
+        size: 300,
+        peer: Peer::Kafka,
+        run: members::rebalance,
+    },
+    Row {
+        name: "lone-jobs",
+        work: "500 lone jobs reach a share group's worker that has N partitions",
+        size: 100,
+        peer: Peer::Kafka,
+        run: members::lone_jobs,
     },
     Row {
         name: "start",
@@ -318,6 +365,13 @@ pub(super) const ROWS: &[Row] = &[
         size: 2_000,
         peer: Peer::Kafka,
         run: rules::add_acls,
+    },
+    Row {
+        name: "producer-ids",
+        work: "1,000 producers get their ids, beside N ACLs",
+        size: 2_000,
+        peer: Peer::Kafka,
+        run: rules::producer_ids,
     },
     Row {
         name: "add-quotas",
