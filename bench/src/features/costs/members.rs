@@ -96,7 +96,8 @@ fn rebalance_once(members: &mut [ClassicMember], subscription: u8) -> Outcome<()
 }
 
 pub(super) fn rebalance(site: &mut Site, count: u32) -> Outcome<()> {
-    site.start(1, &["group.initial.rebalance.delay.ms=0"])?;
+    // Without a delay, Kafka would found the group with its first member alone.
+    site.start(1, &["group.initial.rebalance.delay.ms=500"])?;
     let group = unique_name();
     // This makes the broker create its topic of offsets.
     let find = FindCoordinatorRequest {
@@ -106,7 +107,8 @@ pub(super) fn rebalance(site: &mut Site, count: u32) -> Outcome<()> {
     wire::call(&mut wire::connect(&site.address)?, 2, &find)?;
     let members = (0..count).map(|_| ClassicMember::new(&site.address, &group));
     let mut members: Vec<ClassicMember> = members.collect::<Outcome<_>>()?;
-    site.time(|_| (0..3).try_for_each(|subscription| rebalance_once(&mut members, subscription)))?;
+    rebalance_once(&mut members, 0)?;
+    site.time(|_| (1..=3).try_for_each(|subscription| rebalance_once(&mut members, subscription)))?;
     members.iter_mut().try_for_each(|member| {
         let request = LeaveGroupRequest {
             group_id: group.clone(),
