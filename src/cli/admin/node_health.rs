@@ -24,6 +24,12 @@ use crate::admin_command::{self, refused};
 pub(super) struct NodeReports {
     #[serde(skip)]
     pub by_node: BTreeMap<NodeId, HealthReport>,
+    /// A sentence about each node that has not responded.
+    #[serde(skip)]
+    pub silent: Vec<String>,
+    /// A sentence about each other node without a report.
+    #[serde(skip)]
+    pub unchecked: Vec<String>,
     near_limits: Vec<NearLimit>,
     /// Nodes that are up, and gave no report.
     unchecked_limits: Vec<UncheckedNode>,
@@ -53,10 +59,7 @@ pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker]) -> NodeR
     for (node, result) in ask_each(target, brokers, |_, connection| ask(connection)) {
         match result {
             Ok(report) => all.add(node, report),
-            Err(error) => all.unchecked_limits.push(UncheckedNode {
-                node,
-                reason: error.to_string(),
-            }),
+            Err(error) => all.add_gap(node, &error),
         }
     }
     let tables = (all.by_node.iter()).map(|(node, report)| (node.0, &report.notices.near_limits[..]));
@@ -110,6 +113,16 @@ impl NodeReports {
         }
         self.by_node.insert(NodeId(node), report);
     }
+
+    fn add_gap(&mut self, node: i32, error: &ClientError) {
+        let sentence = format!("the health and the limits of node {node} were not checked: {error}");
+        match error {
+            ClientError::Silent { .. } => self.silent.push(sentence),
+            _ => self.unchecked.push(sentence),
+        }
+        let reason = error.to_string();
+        self.unchecked_limits.push(UncheckedNode { node, reason });
+    }
 }
 
 impl fmt::Display for NodeReports {
@@ -128,9 +141,6 @@ impl fmt::Display for NodeReports {
                 "the cluster went on without the records that are set aside, which may have been acknowledged. \
                  `millrace set-aside` lists, shows and dismisses them"
             )?;
-        }
-        for UncheckedNode { node, reason } in &self.unchecked_limits {
-            writeln!(f, "the health and the limits of node {node} were not checked: {reason}")?;
         }
         Ok(())
     }

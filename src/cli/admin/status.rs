@@ -267,6 +267,8 @@ impl Status {
         ClusterFacts {
             has_quorum: self.has_quorum,
             fenced: nodes_where(|status| status.address.is_none()),
+            silent: self.reports.silent.iter().map(String::as_str).collect(),
+            unchecked: self.reports.unchecked.iter().map(String::as_str).collect(),
             slow_disks: nodes_where(|status| status.slow_disk),
             partitions: PartitionCounts {
                 offline: self.offline,

@@ -213,14 +213,6 @@ fn racks<'a>(nodes: &[NodeRow<'a>]) -> Vec<Rack<'a>> {
     racks.into_iter().map(|(name, nodes)| Rack { name, nodes }).collect()
 }
 
-/// The cluster's problems, after the nodes that are up and have not responded.
-fn problems(facts: &ClusterFacts, unanswered: &[Unanswered]) -> Vec<String> {
-    let silent = (unanswered.iter()).filter(|gap| !facts.fenced.contains(&NodeId(gap.node)));
-    let mut problems = Vec::from_iter(silent.map(|gap| gap.reason.clone()));
-    problems.extend(facts.problems().iter().map(ToString::to_string));
-    problems
-}
-
 async fn gather(console: &Rc<Console>, viewer: &Viewer) -> Rc<Gathered<Partial<NodeSummary>>> {
     let question = Question::Summary {
         visitor: viewer.visitor(),
@@ -265,9 +257,13 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
     let load = CoreLoad::sum(summaries.values().filter_map(|summary| summary.load.as_ref()));
     let unanswered = gathered.gaps();
     let fenced = view.image.brokers().filter(|broker| broker.fenced);
+    let fenced = Vec::from_iter(fenced.map(|broker| broker.registration.node));
+    let silent = unanswered.iter().filter(|gap| !fenced.contains(&NodeId(gap.node)));
     let facts = ClusterFacts {
         has_quorum: quorum_leader.is_some(),
-        fenced: fenced.map(|broker| broker.registration.node).collect(),
+        silent: silent.map(|gap| gap.reason.as_str()).collect(),
+        unchecked: Vec::new(),
+        fenced,
         slow_disks: slow_disks::brokers(&view.image).into_iter().collect(),
         partitions: census.unhealthy,
         nodes: (summaries
@@ -288,10 +284,7 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
     };
     let conditions = summaries.iter().map(condition).collect();
     let mut survives = Survival::of(&view.image, &voters.await?, &conditions);
-    let is_visible = |name: &String| viewer.topics().any(|topic| topic.name == *name);
-    survives
-        .obstacles
-        .retain(|obstacle| obstacle.topic.as_ref().is_none_or(is_visible));
+    survival::hide_topics(&mut survives, viewer);
     let set_aside = summaries.iter().flat_map(|(node, summary)| {
         let entries = summary.notices.set_aside_entries.iter();
         let visible = entries.filter(|entry| entry.is_visible(viewer));
@@ -310,7 +303,7 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
             principal: &principal,
             is_restricted: viewer.is_restricted(),
         },
-        problems: problems(&facts, &unanswered),
+        problems: facts.problems().iter().map(ToString::to_string).collect(),
         set_aside: set_aside.collect(),
         survival_summary: survives.summary(),
         survives,

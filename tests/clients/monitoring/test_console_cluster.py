@@ -5,6 +5,7 @@ import functools
 import http.client
 import json
 import signal
+import subprocess
 import time
 
 import pytest
@@ -12,6 +13,7 @@ from cluster import free_ports
 from commands import run
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import NewTopic
+from conftest import BINARY
 from frozen_folders import PREVIOUS, needs_previous
 from logins import ADMIN, AUTHORIZER, client, command_config, start
 from monitoring import get, get_by_tls
@@ -176,6 +178,23 @@ def test_a_paused_node_and_a_killed_node_are_named_and_the_rest_is_shown(own_con
     assert [(r["is_in_sync"], r["bytes"]) for r in orders["rows"][0]["replicas"] if r["node"] == 3] == [(False, None)]
     offline = cluster.get("topic", name="Order-notes", filter="offline")
     assert [(row["leader"], row["records"]) for row in offline["rows"]] == [(None, None)]
+
+
+def test_the_status_names_a_node_that_has_just_paused_and_no_hidden_topic(own_console_cluster):
+    cluster = own_console_cluster
+    cluster.admin().create_topics([NewTopic("lonely", 1, 1)])["lonely"].result(30)
+    cluster.wait("it is an obstacle", lambda: "lonely" in cluster.command("status"))
+    cluster.limit("TOPIC", "lonely")
+    cluster.wait("it is hidden", lambda: "lonely" not in cluster.command("status", "--output", "json"))
+
+    nodes = json.loads(cluster.command("status", "--output", "json"))["nodes"]
+    leader = next(node for node in nodes if node["quorum"] == "leader")
+    paused = next(node["node"] for node in nodes if node is not leader)
+    cluster.node(paused).signal(signal.SIGSTOP)
+    command = [BINARY, "cluster", "status", "--output", "json", "--bootstrap", leader["address"]]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == 3, done.stdout + done.stderr
+    assert any(f"node {paused} " in problem for problem in json.loads(done.stdout)["problems"])
 
 
 @needs_previous

@@ -85,7 +85,7 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
             },
             SetAside::Dismiss { path } => Right::Change("SET_ASIDE", path.clone()),
         },
-        // As DescribeLogDirs, which names the same partitions.
+        // As DescribeLogDirs, which names the same partitions. The handler of `Survival` leaves out hidden topics.
         AdminCommand::Cores(_) | AdminCommand::Survival(_) | AdminCommand::Usage(_) => {
             Right::Cluster(Operation::Describe)
         }

@@ -9,6 +9,7 @@ use millrace_cluster::{
 use millrace_engine::host::Host;
 use serde::{Deserialize, Serialize};
 
+use super::health::Sight;
 use crate::{
     commands::Arguments,
     node::{Node, condition, services::NodePlatform},
@@ -27,6 +28,11 @@ impl Arguments for SurvivalQuery {
 pub fn voters(node: &Node<impl NodePlatform>) -> Vec<NodeId> {
     let quorum = &node.coordinator().controller.quorum;
     quorum.with(|quorum| quorum.leader().map(|_| quorum.members().0).unwrap_or_default())
+}
+
+/// Leaves out the obstacles that name a topic which may not be described. They still count.
+pub fn hide_topics(survival: &mut Survival, sight: &impl Sight) {
+    (survival.obstacles).retain(|obstacle| obstacle.topic.as_ref().is_none_or(|topic| sight.sees_topic(topic)));
 }
 
 /// Asks every running node for its condition, which takes up to 5 s if one does not respond.

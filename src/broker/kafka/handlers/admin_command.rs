@@ -116,7 +116,11 @@ async fn run<P: NodePlatform>(
         AdminCommand::SetAsideEntries(command) => command.run(&service.context).await?,
         AdminCommand::Cores(query) => json(&NodeCores::of(&service.node, query).await?),
         AdminCommand::ChangeCores(change) => json(&change.run(&service.node).await?),
-        AdminCommand::Survival(_) => json(&survival::of_cluster(&service.node).await?),
+        AdminCommand::Survival(_) => {
+            let mut survival = survival::of_cluster(&service.node).await?;
+            survival::hide_topics(&mut survival, &Ask::new(service, peer));
+            json(&survival)
+        }
         AdminCommand::Jobs(query) => {
             let mut all = Vec::new();
             for shard in 0..service.router.shards() {

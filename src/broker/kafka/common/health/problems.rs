@@ -15,6 +15,12 @@ const JOB_PROBLEMS_MAX: usize = 10;
 pub enum ClusterProblem<'a> {
     #[error("node {node} is down")]
     Down { node: NodeId },
+    /// It counts as up, and has not responded.
+    #[error("{sentence}")]
+    Silent { sentence: &'a str },
+    /// A node's report is missing for another reason, such as a right.
+    #[error("{sentence}")]
+    Unchecked { sentence: &'a str },
     /// It responds, although the cluster counts it as down.
     #[error("node {node} is fenced")]
     Fenced { node: NodeId },
@@ -63,13 +69,15 @@ impl ClusterProblem<'_> {
     pub fn degrades(&self) -> bool {
         match self {
             Self::Down { .. }
+            | Self::Silent { .. }
             | Self::Fenced { .. }
             | Self::NoQuorum
             | Self::OfflineCore { .. }
             | Self::DamagedReplicas { .. }
             | Self::SetAside { .. }
             | Self::Offline { .. } => true,
-            Self::SlowDisk { .. }
+            Self::Unchecked { .. }
+            | Self::SlowDisk { .. }
             | Self::Store { .. }
             | Self::FailingUploads { .. }
             | Self::Saturated { .. }
@@ -85,6 +93,10 @@ impl ClusterProblem<'_> {
 pub struct ClusterFacts<'a> {
     pub has_quorum: bool,
     pub fenced: Vec<NodeId>,
+    /// A sentence about each other node that has not responded.
+    pub silent: Vec<&'a str>,
+    /// A sentence about each node whose report is missing for another reason.
+    pub unchecked: Vec<&'a str>,
     pub slow_disks: Vec<NodeId>,
     pub partitions: PartitionCounts,
     /// The nodes that have responded.
@@ -102,6 +114,12 @@ impl<'a> ClusterFacts<'a> {
             false => ClusterProblem::Down { node },
         };
         let mut all = Vec::from_iter(self.fenced.iter().map(absence));
+        all.extend(self.silent.iter().map(|sentence| ClusterProblem::Silent { sentence }));
+        all.extend(
+            self.unchecked
+                .iter()
+                .map(|sentence| ClusterProblem::Unchecked { sentence }),
+        );
         all.extend((!self.has_quorum).then_some(ClusterProblem::NoQuorum));
         all.extend(self.slow_disks.iter().map(|&node| ClusterProblem::SlowDisk { node }));
         for (&node, &(offline, notices)) in &self.nodes {
