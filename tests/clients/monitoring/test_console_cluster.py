@@ -182,7 +182,8 @@ def test_a_paused_node_and_a_killed_node_are_named_and_the_rest_is_shown(own_con
 
 def test_the_status_names_a_node_that_has_just_paused_and_no_hidden_topic(own_console_cluster):
     cluster = own_console_cluster
-    cluster.admin().create_topics([NewTopic("lonely", 1, 1)])["lonely"].result(30)
+    admin = cluster.admin()
+    admin.create_topics([NewTopic("lonely", 1, 1)])["lonely"].result(30)
     cluster.wait("it is an obstacle", lambda: "lonely" in cluster.command("status"))
     cluster.limit("TOPIC", "lonely")
     cluster.wait("it is hidden", lambda: "lonely" not in cluster.command("status", "--output", "json"))
