@@ -136,6 +136,8 @@ fn clients(static_settings: &StaticSettings) -> Clients {
         listeners: vec![Security::load(&settings).expect("no file is needed")],
         open_at: Vec::new(),
         share_sessions: ShareSessions::new(1 << 20),
+        users: Default::default(),
+        throttled: Default::default(),
     }
 }
 

@@ -187,6 +187,8 @@ pub fn run(
         listeners: listeners.security,
         open_at: listeners.open_at,
         share_sessions: ShareSessions::new(sizes.share_sessions),
+        users: Default::default(),
+        throttled: Default::default(),
     };
     let (setup, first, others) = assemble::shards(shared, clients, storage, journal_place, sizes.buffers, was_unclean);
     signals::watch(Arc::clone(&setup.shared), setup.nodes.clone()).map_err(|e| ServeError::Executor(e.to_string()))?;

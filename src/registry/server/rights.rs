@@ -72,6 +72,7 @@ pub(crate) fn audit(client: &Client, operation: Operation, target: &str, respons
     audit::note(Deed {
         principal: &client.principal(),
         host: client.host(),
+        client_id: "",
         operation: of_kafka(operation).name(),
         resource: Some(("REGISTRY", target)),
         is_change: operation != Operation::Describe,

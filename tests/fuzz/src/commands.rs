@@ -31,6 +31,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         "set_aside {}",
         r#"set_aside_entries {"read":{"topic":"t","path":"set-aside/t/0.log","file":0,"chunk":1}}"#,
         "survival {}",
+        r#"clients {"topic":"t","limit":10}"#,
         r#"jobs {"group":"g"}"#,
         "usage {}",
         r#"schemas {"method":"GET","target":"/subjects"}"#,

@@ -29,8 +29,8 @@ enum Right<'a> {
         name: &'a str,
         topic: &'a str,
     },
-    /// The schema registry checks and audits the rights on subjects.
-    Subjects,
+    /// The command itself checks each subject or group that it names.
+    OnEach,
 }
 
 #[deny(clippy::wildcard_enum_match_arm, reason = "no command may get a right by default")]
@@ -85,6 +85,7 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
             },
             SetAside::Dismiss { path } => Right::Change("SET_ASIDE", path.clone()),
         },
+        AdminCommand::Clients(_) => Right::OnEach,
         // As DescribeLogDirs, which names the same partitions. The handler of `Survival` leaves out hidden topics.
         AdminCommand::Cores(_) | AdminCommand::Survival(_) | AdminCommand::Usage(_) => {
             Right::Cluster(Operation::Describe)
@@ -92,7 +93,7 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
         // The handler leaves out the topics that the client may not describe.
         AdminCommand::Jobs(query) => Right::Group(Operation::Describe, &query.group),
         AdminCommand::ChangeCores(change) => Right::Change("CORES", change.topic.clone()),
-        AdminCommand::Schemas(_) => Right::Subjects,
+        AdminCommand::Schemas(_) => Right::OnEach,
     }
 }
 
@@ -104,7 +105,7 @@ pub(in crate::kafka) fn guard_command(
 ) -> Guard<Result<Bytes, CommandError>> {
     let ask = &Ask::new(service, peer);
     let (may, denial) = match right(command, ask) {
-        Right::Subjects => return Guard::Open,
+        Right::OnEach => return Guard::Open,
         Right::Cluster(wanted) => (ask.cluster(wanted), CommandError::ClusterDenied { wanted }),
         Right::Topic(wanted, name) => (ask.topic(wanted, name), CommandError::TopicDenied { wanted }),
         Right::Group(wanted, id) => (ask.group(wanted, id), CommandError::GroupDenied { wanted }),

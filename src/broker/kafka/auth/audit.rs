@@ -25,6 +25,8 @@ pub struct Deed<'a> {
     pub principal: &'a str,
     /// Address of the client.
     pub host: &'a str,
+    /// As the client calls itself; empty if it has not.
+    pub client_id: &'a str,
     /// Kafka's name of the operation, or `LOGIN`.
     pub operation: &'static str,
     /// Type and name of what it is done to; `None` for a log-in.
@@ -81,8 +83,9 @@ pub fn note(deed: Deed<'_>) {
     let (resource, name) = deed.resource.unzip();
     let (name, refused) = (name.map(cut), refused.map(cut));
     let allowed = refused.is_none();
+    let client_id = Some(deed.client_id).filter(|id| !id.is_empty());
     if allowed && !is_change {
-        tracing::debug!(target: AUDIT, %principal, host, operation, resource, name, allowed);
+        tracing::debug!(target: AUDIT, %principal, host, operation, resource, name, allowed, client_id);
         return;
     }
     let left_out = if allowed {
@@ -93,7 +96,7 @@ pub fn note(deed: Deed<'_>) {
             Some(count) => Some(count).filter(|count| *count > 0),
         }
     };
-    tracing::info!(target: AUDIT, %principal, host, operation, resource, name, allowed, refused, left_out);
+    tracing::info!(target: AUDIT, %principal, host, operation, resource, name, allowed, refused, client_id, left_out);
 }
 
 #[cfg(test)]

@@ -37,6 +37,13 @@ const REMEMBERED_NAME_MAX: usize = 249;
 /// Decisions that all connections of a shard remember together. Further ones are made each time.
 const REMEMBERED_BY_ALL_MAX: usize = 100_000;
 
+/// Bytes of a name that a client has chosen, in lists and log lines.
+const SHOWN_NAME_MAX: usize = 255;
+
+pub(crate) fn cut_name(name: &str) -> &str {
+    &name[..name.floor_char_boundary(SHOWN_NAME_MAX)]
+}
+
 thread_local! {
     static REMEMBERED_BY_ALL: Cell<usize> = const { Cell::new(0) };
 }
@@ -134,6 +141,8 @@ pub struct Access {
     /// The connection's certificate is no longer valid. No login undoes that.
     has_invalid_certificate: Cell<bool>,
     host: String,
+    /// It gives no rights, and is only for the log.
+    client_id: RefCell<Arc<str>>,
     remembered: RefCell<Remembered>,
 }
 
@@ -154,6 +163,7 @@ impl Access {
             credential: RefCell::default(),
             has_invalid_certificate: Cell::new(false),
             host: host.to_canonical().to_string(),
+            client_id: RefCell::default(),
             remembered: RefCell::default(),
         }
     }
@@ -180,6 +190,7 @@ impl Access {
             credential: self.credential.clone(),
             has_invalid_certificate: self.has_invalid_certificate.clone(),
             host: self.host.clone(),
+            client_id: self.client_id.clone(),
             remembered: RefCell::default(),
         }
     }
@@ -211,6 +222,22 @@ impl Access {
         Arc::clone(&self.principal.borrow())
     }
 
+    /// The client id of its last request.
+    pub(crate) fn client_id(&self) -> Arc<str> {
+        Arc::clone(&self.client_id.borrow())
+    }
+
+    pub(crate) fn name_client(&self, client_id: &str) {
+        let client_id = cut_name(client_id);
+        if **self.client_id.borrow() != *client_id {
+            self.client_id.replace(client_id.into());
+        }
+    }
+
+    pub(crate) fn is_named(&self, principal: &str, client_id: &str) -> bool {
+        **self.principal.borrow() == *principal && **self.client_id.borrow() == *client_id
+    }
+
     /// The client has logged in.
     pub fn log_in(&self, principal: &str) {
         *self.principal.borrow_mut() = principal.into();
@@ -220,6 +247,7 @@ impl Access {
         audit::note(Deed {
             principal,
             host: &self.host,
+            client_id: &self.client_id(),
             operation: LOGIN,
             resource: None,
             is_change: false,
@@ -282,6 +310,7 @@ impl Access {
         audit::note(Deed {
             principal: &self.principal(),
             host: &self.host,
+            client_id: &self.client_id(),
             operation,
             resource: Some((ResourceType::DelegationToken.name(), id)),
             is_change: operation != LOGIN,
@@ -294,6 +323,7 @@ impl Access {
         audit::note(Deed {
             principal: &self.principal(),
             host: &self.host,
+            client_id: &self.client_id(),
             operation: LOGIN,
             resource: None,
             is_change: false,
@@ -335,6 +365,7 @@ impl Access {
         audit::note(Deed {
             principal: &self.principal(),
             host: &self.host,
+            client_id: &self.client_id(),
             operation: wanted.name(),
             resource: Some((resource, name)),
             is_change: is_change(wanted),

@@ -4,6 +4,7 @@
 use millrace_net::kafka::messages::AdminCommandRequest;
 
 use super::{
+    clients::ClientsQuery,
     cores::{self, CoresChange, CoresQuery},
     health::HealthQuery,
     set_aside::{self, SetAsideQuery},
@@ -33,6 +34,7 @@ pub enum AdminCommand {
     Limits(LimitsQuery),
     SetAside(SetAsideQuery),
     SetAsideEntries(set_aside::Command),
+    Clients(ClientsQuery),
     Cores(CoresQuery),
     ChangeCores(CoresChange),
     Survival(SurvivalQuery),
@@ -56,6 +58,7 @@ impl AdminCommand {
             LimitsQuery::NAME => Self::Limits(serde_json::from_slice(json)?),
             SetAsideQuery::NAME => Self::SetAside(serde_json::from_slice(json)?),
             set_aside::Command::NAME => Self::SetAsideEntries(serde_json::from_slice(json)?),
+            ClientsQuery::NAME => Self::Clients(serde_json::from_slice(json)?),
             CoresQuery::NAME => Self::Cores(serde_json::from_slice(json)?),
             CoresChange::NAME => Self::ChangeCores(serde_json::from_slice(json)?),
             SurvivalQuery::NAME => Self::Survival(serde_json::from_slice(json)?),
@@ -115,6 +118,7 @@ impl AdminCommand {
                 set_aside::Command::Read { .. } => "set_aside.read",
                 set_aside::Command::Dismiss { .. } => "set_aside.dismiss",
             },
+            Self::Clients(_) => ClientsQuery::NAME,
             Self::Cores(_) => CoresQuery::NAME,
             Self::Survival(_) => SurvivalQuery::NAME,
             Self::Usage(_) => UsageQuery::NAME,

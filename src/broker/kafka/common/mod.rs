@@ -2,6 +2,7 @@
 
 pub(crate) mod acls;
 pub mod check;
+pub mod clients;
 pub mod commands;
 pub(super) mod commits;
 pub mod configs;

@@ -5,13 +5,14 @@
 //! Invariant: each partition gets its batches in the order of the requests. Bursts start in their order, and a request
 //! joins a burst only if no later burst may concern its partitions.
 
-use std::{net::SocketAddr, rc::Rc};
+use std::rc::Rc;
 
 use millrace_engine::host::Host;
 use millrace_net::kafka::apis::Api;
 
 use super::{
     dispatch,
+    request_topics::RequestTopics,
     responses::{ReplySlot, Responses},
     slow_requests::Stages,
 };
@@ -39,12 +40,7 @@ pub(super) struct Checked {
 }
 
 /// Has a request appended and its response queued, after the caller's next pause.
-pub(super) fn submit(
-    service: &Rc<Service<impl NodePlatform>>,
-    responses: &Rc<Responses>,
-    peer: SocketAddr,
-    request: Checked,
-) {
+pub(super) fn submit(service: &Rc<Service<impl NodePlatform>>, responses: &Rc<Responses>, request: Checked) {
     responses.in_flight.update(|count| count + 1);
     service.in_flight.update(|count| count + 1);
     let mut checked = responses.checked.borrow_mut();
@@ -57,9 +53,9 @@ pub(super) fn submit(
         let mut first = responses.checked.take();
         for burst in split_off(&mut first, |request| request.prepared.kind()) {
             let (service, responses) = (Rc::clone(&own), Rc::clone(&responses));
-            (own.context.host).spawn(async move { run(&service, &responses, peer, burst).await });
+            (own.context.host).spawn(async move { run(&service, &responses, burst).await });
         }
-        run(&own, &responses, peer, first).await;
+        run(&own, &responses, first).await;
     });
 }
 
@@ -82,12 +78,7 @@ fn split_off<T>(requests: &mut Vec<T>, kind_of: impl Fn(&T) -> BurstKind) -> Vec
     bursts.collect()
 }
 
-async fn run(
-    service: &Rc<Service<impl NodePlatform>>,
-    responses: &Responses,
-    peer: SocketAddr,
-    mut requests: Vec<Checked>,
-) {
+async fn run(service: &Rc<Service<impl NodePlatform>>, responses: &Responses, mut requests: Vec<Checked>) {
     let burst = Burst::of(requests.iter_mut().map(|request| &mut request.prepared));
     let give_back = || requests.iter_mut().for_each(|request| request.held = None);
     let mut results = burst.append(service, give_back).await.into_iter();
@@ -95,13 +86,17 @@ async fn run(
     service.in_flight.update(|count| count - requests.len());
     let now = service.context.now();
     for request in requests {
+        let topics = || RequestTopics::of(request.prepared.topics(), |topic| (Some(&topic.name), topic.topic_id));
+        request
+            .stages
+            .finish(now, service, Api::Produce, &responses.meter, topics);
         let reply = dispatch::produced(
             service,
+            &responses.meter,
             request.prepared.version(),
             request.id,
             request.prepared.finish(&mut results),
         );
-        request.stages.finish(now, service, Api::Produce, peer);
         responses.fill(&request.slot, reply);
         service.admission.complete(request.admitted);
     }

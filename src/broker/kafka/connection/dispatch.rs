@@ -19,7 +19,7 @@ use crate::{
         errors::Failure,
         handlers::{self as h, produce::Prepared},
         limits::request_memory::RequestPermit,
-        service::{Peer, Reply, Service, local},
+        service::{Peer, Reply, Service, activity::Meter, local},
     },
     node::services::NodePlatform,
 };
@@ -30,22 +30,30 @@ use crate::{
 pub(crate) fn unsupported_api_versions(service: &Service<impl NodePlatform>, correlation_id: i32) -> Reply {
     let answer = h::api_versions::unsupported();
     let encoded = envelope::encode::<ApiVersionsRequest>(&answer, 0, correlation_id);
-    Reply::encoded(service, Api::ApiVersions, encoded, Reply::Bytes)
+    Reply::encoded(service, None, Api::ApiVersions, encoded, Reply::Bytes)
 }
 
 /// Handles a Produce request whose batches were checked.
 pub(crate) async fn produce(
     service: &Rc<Service<impl NodePlatform>>,
+    meter: &Meter,
     version: i16,
     id: i32,
     prepared: Prepared,
     held: RequestPermit,
 ) -> Reply {
-    produced(service, version, id, h::produce::append(service, prepared, held).await)
+    produced(
+        service,
+        meter,
+        version,
+        id,
+        h::produce::append(service, prepared, held).await,
+    )
 }
 
 pub(super) fn produced(
     service: &Service<impl NodePlatform>,
+    meter: &Meter,
     version: i16,
     id: i32,
     outcome: h::produce::ProduceOutcome,
@@ -53,7 +61,7 @@ pub(super) fn produced(
     match outcome {
         h::produce::ProduceOutcome::Answer(response) => {
             let encoded = envelope::encode::<ProduceRequest>(&response, version, id);
-            Reply::encoded(service, Api::Produce, encoded, Reply::Bytes)
+            Reply::encoded(service, Some(meter), Api::Produce, encoded, Reply::Bytes)
         }
         h::produce::ProduceOutcome::Silent => Reply::Nothing,
         h::produce::ProduceOutcome::Close => Reply::Close,
@@ -122,7 +130,7 @@ macro_rules! dispatch {
                         response
                     }
                 };
-                Reply::encoded($service, api, encode(&response, version, id), Reply::Bytes)
+                Reply::encoded($service, Some(&$peer.meter), api, encode(&response, version, id), Reply::Bytes)
             })
             .await,)*
         }
@@ -149,7 +157,7 @@ async fn respond(
         checking {
             Body::Produce(r) => {
                 let prepared = Box::pin(h::produce::prepare(service, version, peer, request.frame_len, r)).await;
-                Box::pin(produce(service, version, id, prepared, held)).await
+                Box::pin(produce(service, &peer.meter, version, id, prepared, held)).await
             },
             Body::Fetch(r) => {
                 let reply = Box::pin(h::fetch::handle(service, version, id, peer, held, r, &mut watches.fetch)).await;
@@ -165,7 +173,7 @@ async fn respond(
             Body::AdminCommand(r) => {
                 let encode = encoder(&r);
                 let response = commands::response(Box::pin(h::admin_command::handle(service, peer, r)).await);
-                Reply::encoded(service, api, encode(&response, version, id), Reply::Bytes)
+                Reply::encoded(service, Some(&peer.meter), api, encode(&response, version, id), Reply::Bytes)
             },
             Body::SaslHandshake(_) | Body::SaslAuthenticate(_) => unreachable!("the connection's log-in handles these"),
             Body::Subscribe(_) | Body::GrantCredit(_) => unreachable!("the connection's pushes handle these"),

@@ -238,7 +238,7 @@ impl Login {
                 let is_refused = response.error_code != 0;
                 self.has_bare_tokens = version == 0;
                 let encoded = envelope::encode::<SaslHandshakeRequest>(&response, version, id);
-                let reply = Reply::encoded(service, Api::SaslHandshake, encoded, Reply::Bytes);
+                let reply = Reply::encoded(service, None, Api::SaslHandshake, encoded, Reply::Bytes);
                 if is_refused && is_offered {
                     let name: String = asked.mechanism.chars().take(SHOWN_MAX).collect();
                     return LoginStep::End(reply, format!("SASL mechanism {name:?} is not enabled"));
@@ -268,7 +268,7 @@ impl Login {
                     },
                 };
                 let encoded = envelope::encode::<SaslAuthenticateRequest>(&response, version, id);
-                let reply = Reply::encoded(service, Api::SaslAuthenticate, encoded, Reply::Bytes);
+                let reply = Reply::encoded(service, None, Api::SaslAuthenticate, encoded, Reply::Bytes);
                 match result {
                     Ok(_) => LoginStep::Answer(reply),
                     Err(refused) => LoginStep::End(reply, refused.to_string()),

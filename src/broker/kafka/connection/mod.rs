@@ -18,6 +18,7 @@ pub(crate) mod dispatch;
 pub(crate) mod local;
 pub mod login;
 mod pushes;
+mod request_topics;
 mod requests;
 mod responses;
 mod slow_readers;
@@ -49,7 +50,11 @@ use super::{
         security::Security,
     },
     limits::{connection_counts::RefusalReason, response_memory::ConnectionUnread},
-    service::{Service, quotas},
+    service::{
+        Service,
+        activity::Meter,
+        quotas::{self, ClientQuotas},
+    },
     share,
 };
 use crate::{
@@ -219,6 +224,8 @@ pub async fn serve_stream(
 }
 
 fn new_peer(access: Access, address: SocketAddr, at: Entrance) -> Peer {
+    let access = Rc::new(access);
+    let meter = Rc::new(Meter::new(address, Rc::clone(&access)));
     Peer {
         address,
         to_core: at.to_core,
@@ -226,8 +233,9 @@ fn new_peer(access: Access, address: SocketAddr, at: Entrance) -> Peer {
         is_local: false,
         is_first_contact: true,
         hangup: Arc::default(),
-        access: Rc::new(access),
-        quotas: Rc::default(),
+        access,
+        quotas: Rc::new(ClientQuotas::new(Rc::clone(&meter))),
+        meter,
         held_back: Arc::default(),
     }
 }
@@ -247,7 +255,7 @@ async fn converse(
         peer.hangup = Arc::clone(&watch.hangup);
     }
     let unread = ConnectionUnread::new(&service.unread, reader.traffic());
-    let responses = Rc::new(Responses::new(unread));
+    let responses = Rc::new(Responses::new(unread, Rc::clone(&peer.meter)));
     let ((has_sent, sent), sending) = (
         flume::bounded(1),
         send_responses(Rc::clone(service), Rc::clone(&responses), writer),

@@ -166,7 +166,7 @@ pub(super) fn handle<'a>(
             }
             _ => unreachable!("{:?} is dispatched", request.api),
         };
-        Reply::encoded(service, request.api, encoded, Reply::Bytes)
+        Reply::encoded(service, Some(&peer.meter), request.api, encoded, Reply::Bytes)
     })
 }
 
@@ -264,7 +264,7 @@ impl<P: NodePlatform> Pusher<P> {
             !service.clients.authorizer.is_on
                 || Ask::new(service, &self.peer).topic_or_id(Operation::Read, "", topic_id)
         };
-        let reading = pin!(feed.read(service, due, permit.bytes() as usize, may_read));
+        let reading = pin!(feed.read(service, &self.peer.meter, due, permit.bytes() as usize, may_read));
         let push = quotas.timed(service, reading).await;
         if self.is_revoked() {
             // That has happened during the waits above. The feed is past these records, so it cannot go on.
@@ -285,7 +285,9 @@ impl<P: NodePlatform> Pusher<P> {
                 self.version,
                 self.correlation_id,
             );
-            let reply = Reply::encoded(service, Api::Subscribe, pieces, |pieces| Reply::Pieces(pieces, permit));
+            let reply = Reply::encoded(service, Some(&self.peer.meter), Api::Subscribe, pieces, |pieces| {
+                Reply::Pieces(pieces, permit)
+            });
             self.responses.queue_push(reply);
         }
         self.take_pause();

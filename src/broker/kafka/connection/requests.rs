@@ -23,6 +23,7 @@ use super::{
     bursts, dispatch,
     login::{Login, LoginStep},
     pushes,
+    request_topics::RequestTopics,
     responses::{ReplySlot, Responses},
     slow_requests::Stages,
     watches::Watches,
@@ -130,6 +131,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
             received.stages.receive(context.host.turn_time());
             self.workarounds.note(&received.request.body, self.peer);
             let slot = self.wait_for_earlier(received.request.api).await;
+            self.identify(&received.request);
             if self.screen(&received.request, &slot).await?
                 && let Some(admitted) = self.admit(&received, &slot).await?
             {
@@ -242,6 +244,17 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
         responses.reserve()
     }
 
+    /// Notes what the client calls itself.
+    fn identify(&self, request: &Decoded) {
+        (self.peer.access).name_client(request.client_id.as_deref().unwrap_or_default());
+        if let Body::ApiVersions(greeting) = &request.body {
+            self.peer.meter.name_software(greeting);
+        }
+        if !self.login.is_awaited() {
+            self.peer.meter.identify(self.service);
+        }
+    }
+
     /// Lets the login see a request. Returns false if the login has responded to it.
     async fn screen(&mut self, request: &Decoded, slot: &ReplySlot) -> io::Result<bool> {
         match self.login.screen(self.service, request, &self.peer.access).await {
@@ -323,7 +336,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
                 stages,
                 slot,
             };
-            bursts::submit(service, self.responses, self.peer.address, checked);
+            bursts::submit(service, self.responses, checked);
         } else {
             self.peer.is_first_contact =
                 (self.first_metadata).is_none_or(|first| context.now() - first < FIRST_CONTACT);
@@ -334,12 +347,13 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
                 );
             }
             let is_librdkafka = self.workarounds.is_librdkafka();
+            let topics = RequestTopics::of_body(&request.body);
             let handling = match api {
                 Api::Subscribe | Api::GrantCredit => pushes::handle(service, self.responses, request, held, self.peer),
                 _ => dispatch::start(service, request, held, self.peer, &mut self.watches, is_librdkafka),
             };
             let reply = self.peer.quotas.timed(service, handling).await;
-            stages.finish(context.now(), service, api, self.peer.address);
+            stages.finish(context.now(), service, api, &self.peer.meter, || topics);
             self.ticket.charge(&reply);
             // A fetch waits, and may have got records that were written after the revocation. Other requests keep
             // their responses: one of them may be the user's own change of its password.

@@ -20,7 +20,7 @@ use super::{bursts, pushes::Pushes, slow_readers};
 use crate::{
     kafka::{
         limits::response_memory::ConnectionUnread,
-        service::{Reply, Service},
+        service::{Reply, Service, activity::Meter},
     },
     node::services::NodePlatform,
 };
@@ -49,10 +49,11 @@ pub(super) struct Responses {
     /// The current write takes long, so responses that wait for it get copies of their records.
     is_slow: Cell<bool>,
     pub(super) pushes: Pushes,
+    pub(super) meter: Rc<Meter>,
 }
 
 impl Responses {
-    pub(super) fn new(unread: ConnectionUnread) -> Self {
+    pub(super) fn new(unread: ConnectionUnread, meter: Rc<Meter>) -> Self {
         Self {
             slots: RefCell::default(),
             changed: WaitList::default(),
@@ -64,6 +65,7 @@ impl Responses {
             is_half_closed: Cell::new(false),
             is_slow: Cell::new(false),
             pushes: Pushes::default(),
+            meter,
         }
     }
 

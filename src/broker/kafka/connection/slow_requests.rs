@@ -1,11 +1,18 @@
-//! The log of slow requests, which says where their time went.
+//! The log of slow requests, which says whose they were, and where their time went.
 
-use std::{net::SocketAddr, time::Instant};
+use std::time::Instant;
 
 use millrace_engine::host::Host;
 use millrace_net::kafka::apis::Api;
 
-use crate::{kafka::service::Service, node::services::NodePlatform};
+use super::request_topics::RequestTopics;
+use crate::{
+    kafka::{
+        auth::authorizer::cut_name,
+        service::{Service, activity::Meter},
+    },
+    node::services::NodePlatform,
+};
 
 /// When a request ended its stages.
 #[derive(Clone, Copy, Debug)]
@@ -48,10 +55,18 @@ impl Stages {
 
     /// The response is ready: notes its latency, and writes a line if the request was slow.
     /// Requests that wait for records or for members of a group are as slow as their clients want.
-    pub(crate) fn finish(self, now: Instant, service: &Service<impl NodePlatform>, api: Api, peer: SocketAddr) {
-        service.stats.count(api, now - self.admitted);
-        let limit = service.context.settings().slow_request_log;
+    pub(super) fn finish(
+        self,
+        now: Instant,
+        service: &Service<impl NodePlatform>,
+        api: Api,
+        meter: &Meter,
+        topics: impl FnOnce() -> RequestTopics,
+    ) {
         let waits = matches!(api, Api::Fetch | Api::ShareFetch | Api::JoinGroup | Api::SyncGroup);
+        service.stats.count(api, now - self.admitted);
+        meter.count_request((!waits).then(|| now - self.received));
+        let limit = service.context.settings().slow_request_log;
         if limit.is_zero() || now - self.began < limit || waits {
             return;
         }
@@ -61,9 +76,15 @@ impl Stages {
         let ms = |from: Instant, to: Instant| (to - from).as_millis();
         let began = service.context.host.uptime().saturating_sub(now - self.began);
         let journal = service.context.engine.counters().journal_delays.longest_since(began);
+        let topics = topics();
+        let view = service.context.view();
         tracing::warn!(
             ?api,
-            %peer,
+            peer = %meter.address,
+            user = &*meter.access.principal(),
+            client_id = &*meter.access.client_id(),
+            topic = topics.first(&view.image).map(cut_name),
+            other_topics = (topics.count > 1).then(|| topics.count - 1),
             all_ms = ms(self.began, now),
             receive_ms = ms(self.began, self.received),
             wait_ms = ms(self.received, self.admitted),

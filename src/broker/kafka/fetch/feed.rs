@@ -23,7 +23,13 @@ use super::{
 };
 use crate::{
     error::BrokerError,
-    kafka::{errors::Failure, service::Service},
+    kafka::{
+        errors::Failure,
+        service::{
+            Service,
+            activity::{Direction, Meter},
+        },
+    },
     node::services::NodePlatform,
     partitions::{self, Given, Isolation, More, NewsMarks, Read, Sharing},
     router::Stopping,
@@ -163,6 +169,7 @@ impl Feed {
     pub(crate) async fn read(
         &mut self,
         service: &Rc<Service<impl NodePlatform>>,
+        meter: &Meter,
         due: Due,
         room: usize,
         may_read: impl Fn(Uuid) -> bool,
@@ -189,6 +196,7 @@ impl Feed {
         for (place, outcome) in places.into_iter().zip(outcomes) {
             let error = match outcome {
                 Ok(given) => {
+                    meter.count_bytes(Direction::Fetched, self.reads[place].key, given.bytes.len());
                     self.note_turn(place, &given, room, &push);
                     self.take(place, given, &mut push);
                     continue;

@@ -114,6 +114,7 @@ async fn run<P: NodePlatform>(
         AdminCommand::Limits(_) => json(&usage::of_node(service).await?),
         AdminCommand::SetAside(_) => json(&Listing::of_node(&service.context)?),
         AdminCommand::SetAsideEntries(command) => command.run(&service.context).await?,
+        AdminCommand::Clients(query) => query.run(service, peer).await?,
         AdminCommand::Cores(query) => json(&NodeCores::of(&service.node, query).await?),
         AdminCommand::ChangeCores(change) => json(&change.run(&service.node).await?),
         AdminCommand::Survival(_) => {

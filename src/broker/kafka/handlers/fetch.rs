@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_engine::{LeaderEpoch, Offset, host::Host, sync::Permit};
+use millrace_engine::{LeaderEpoch, Offset, PartitionKey, host::Host, sync::Permit};
 use millrace_net::kafka::{
     apis::Api,
     envelope,
@@ -38,7 +38,9 @@ use crate::{
         },
         limits::request_memory::RequestPermit,
         service::{
-            Owner, Peer, Reply, Service, idle,
+            Owner, Peer, Reply, Service,
+            activity::Direction,
+            idle,
             sessions::{SessionError, SessionPartition, Wanted},
         },
     },
@@ -59,7 +61,9 @@ pub(crate) async fn handle(
 ) -> Reply {
     let encode = |response: &FetchResponse, continuations: Continuations, permit: Permit| {
         let pieces = envelope::encode_pieces::<FetchRequest>(response, continuations, version, correlation_id);
-        Reply::encoded(service, Api::Fetch, pieces, |pieces| Reply::Pieces(pieces, permit))
+        Reply::encoded(service, Some(&peer.meter), Api::Fetch, pieces, |pieces| {
+            Reply::Pieces(pieces, permit)
+        })
     };
     let without_records = |response| encode(&response, Continuations::default(), service.answers.nothing());
 
@@ -105,7 +109,7 @@ pub(crate) async fn handle(
     watch
         .appetite
         .note_response(permit.bytes(), service.context.host.turn_time());
-    let (responses, continuations) = topics_of(watch, by_id, outcomes);
+    let (responses, continuations) = topics_of(service, peer, watch, by_id, outcomes);
     let mut response = FetchResponse {
         session_id: client.session_id,
         responses,
@@ -346,8 +350,14 @@ fn request_for(partitions: &[(SessionPartition, Wanted)]) -> FetchRequest {
     }
 }
 
-/// The topics of a response, each once.
-fn topics_of(watch: &mut FetchWatch, by_id: bool, outcomes: Outcomes) -> (Vec<FetchableTopicResponse>, Continuations) {
+/// The topics of a response, each once. Their bytes are counted for the client.
+fn topics_of(
+    service: &Service<impl NodePlatform>,
+    peer: &Peer,
+    watch: &mut FetchWatch,
+    by_id: bool,
+    outcomes: Outcomes,
+) -> (Vec<FetchableTopicResponse>, Continuations) {
     let mut topics: Vec<FetchableTopicResponse> = Vec::new();
     let mut places: HashMap<(Rc<str>, Uuid), usize> = HashMap::new();
     let (mut place, mut continuations) = (0, Continuations::default());
@@ -369,9 +379,25 @@ fn topics_of(watch: &mut FetchWatch, by_id: bool, outcomes: Outcomes) -> (Vec<Fe
             });
         }
         topics[place].partitions.push(match outcome {
-            Ok(given) => response::of_served(partition.partition, given, &mut continuations),
+            Ok(given) => {
+                if !given.bytes.is_empty()
+                    && let Some(key) = key_of(service, partition, by_id)
+                {
+                    peer.meter.count_bytes(Direction::Fetched, key, given.bytes.len());
+                }
+                response::of_served(partition.partition, given, &mut continuations)
+            }
             Err(failure) => response::of_error(partition.partition, Failure::from(failure).code()),
         });
     });
     (topics, continuations)
+}
+
+fn key_of(service: &Service<impl NodePlatform>, named: &SessionPartition, by_id: bool) -> Option<PartitionKey> {
+    let topic = match by_id {
+        true => named.topic_id,
+        false => service.context.image().topic(&named.topic)?.id,
+    };
+    let partition = named.partition.cast_unsigned();
+    Some(PartitionKey { topic, partition })
 }

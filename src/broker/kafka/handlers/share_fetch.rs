@@ -30,7 +30,9 @@ use crate::{
         errors::Failure,
         limits::request_memory::RequestPermit,
         service::{
-            Owner, Peer, Reply, Service, idle,
+            Owner, Peer, Reply, Service,
+            activity::Direction,
+            idle,
             share_sessions::{CLOSING, CountsMax, OPENING, SessionChange, SessionKey, ShareSession, ShareSessionError},
         },
         share::{
@@ -80,7 +82,9 @@ pub(crate) async fn handle(
     let (response, permit) = served.unwrap_or_else(|refused| (refused, service.answers.nothing()));
     let pieces =
         envelope::encode_pieces::<ShareFetchRequest>(&response, Continuations::default(), version, correlation_id);
-    Reply::encoded(service, Api::ShareFetch, pieces, |pieces| Reply::Pieces(pieces, permit))
+    Reply::encoded(service, Some(&peer.meter), Api::ShareFetch, pieces, |pieces| {
+        Reply::Pieces(pieces, permit)
+    })
 }
 
 async fn serve(
@@ -162,6 +166,8 @@ async fn serve(
             return Err(ShareSessionError::NotFound.into());
         }
         for (key, delivery) in fetched {
+            let bytes = delivery.as_ref().map_or(0, |delivery| delivery.records.len());
+            peer.meter.count_bytes(Direction::Fetched, key, bytes);
             outcomes.entry(key).or_default().fetched = Some(delivery.map_err(Failure::from));
         }
     }

@@ -217,7 +217,7 @@ pub(crate) fn wait_max(service: &Service<impl NodePlatform>) -> Duration {
     idle_max(&service.context).map_or(Duration::MAX, |max| max / 2)
 }
 
-/// Closes idle connections of this shard while the broker runs.
+/// Closes idle connections of this shard while the broker runs, and ends the periods of its clients' activity.
 pub async fn watch(service: &Service<impl NodePlatform>) {
     let idle_max = idle_max(&service.context);
     let stuck_max = idle_max.map_or(STUCK, |max| max.min(STUCK));
@@ -233,6 +233,7 @@ pub async fn watch(service: &Service<impl NodePlatform>) {
             continue;
         }
         next_look = service.context.now() + pause;
+        service.activity.advance(&service.clients, service.context.now());
         let to_receive = Patience::new(stuck_max, service.requests.is_waited_for(), HURRY_TO_SEND);
         let to_send = Patience::new(stuck_max, service.answers.is_waited_for(), HURRY_TO_READ);
         service

@@ -3,8 +3,10 @@
 //!
 //! Its parts are [`endpoints`] (addresses that clients see), [`sessions`] (of fetches),
 //! [`share_sessions`], [`quotas`] (how fast clients may be), [`idle`] (closes connections without
-//! traffic), `certificates` (ends connections with invalid ones) and [`api_stats`].
+//! traffic), `certificates` (ends connections with invalid ones), [`api_stats`], [`activity`] (what
+//! each client does) and [`throttled`].
 
+pub mod activity;
 pub mod admission;
 pub mod api_stats;
 mod certificates;
@@ -20,6 +22,7 @@ mod reply;
 pub(crate) mod sessions;
 pub mod share_sessions;
 pub mod subscriptions;
+pub mod throttled;
 mod unappended;
 
 use std::{
@@ -38,6 +41,7 @@ use millrace_engine::{
 };
 
 use self::{
+    activity::{Activity, users::UserTotals},
     admission::Admission,
     api_stats::ApiStats,
     certificates::Certificates,
@@ -46,6 +50,7 @@ use self::{
     sessions::Sessions,
     share_sessions::ShareSessions,
     subscriptions::Subscriptions,
+    throttled::Throttled,
 };
 pub use self::{local::Local, owner::Owner, peer::Peer, reply::Reply, unappended::Unappended};
 use super::{
@@ -91,6 +96,8 @@ pub struct Clients {
     pub open_at: Vec<IpAddr>,
     /// Sessions of the members of share groups.
     pub share_sessions: ShareSessions,
+    pub users: UserTotals,
+    pub throttled: Throttled,
 }
 
 impl Clients {
@@ -167,11 +174,12 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub in_flight: Cell<usize>,
     /// Requests that were answered.
     pub stats: ApiStats,
+    pub(crate) activity: Activity,
     /// Decompressors, and memory for them.
     pub unpacking: UnpackingMemory,
     /// Held by whoever recompresses a large batch: another helper thread is left for others.
     pub repacking: Rc<Budget>,
-    /// Held while transactional ids are listed, so that the shard has at most one copy of them.
+    /// Held while transactional ids or clients are listed, so that the shard has at most one copy of them.
     pub listing: Rc<Budget>,
     /// Held while all delegation tokens are read, which takes one of the shard's helper threads.
     pub(crate) reading_tokens: Rc<Budget>,
@@ -248,6 +256,7 @@ impl<P: NodePlatform> Service<P> {
             long_responses: LongResponses::new(unread),
             in_flight: Cell::new(0),
             stats: ApiStats::default(),
+            activity: Activity::new(context.now()),
             unpacking: UnpackingMemory::new(&context),
             repacking: Budget::new(1),
             listing: Budget::new(1),

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, rc::Rc, sync::Arc};
 
-use super::{Unappended, quotas::ClientQuotas};
+use super::{Unappended, activity::Meter, quotas::ClientQuotas};
 use crate::{hangups::Hangup, kafka::auth::authorizer::Access};
 
 /// A connected client.
@@ -25,6 +25,8 @@ pub struct Peer {
     pub hangup: Arc<Hangup>,
     /// Who the client is, and what it may do.
     pub access: Rc<Access>,
+    /// What it does.
+    pub meter: Rc<Meter>,
     /// How fast it may produce and fetch.
     pub quotas: Rc<ClientQuotas>,
     /// The client's batches that wait because their partition rolls segments faster than the disk

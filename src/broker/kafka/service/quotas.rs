@@ -20,7 +20,7 @@ use millrace_cluster::access::quota::{QuotaKey, Quotas};
 use millrace_net::kafka::{apis::Api, envelope::Decoded, messages::Body};
 use thiserror::Error;
 
-use super::{Peer, Service};
+use super::{Peer, Service, activity::Meter};
 use crate::{
     kafka::limits::buckets::{Bucket, Tolerance, micros},
     node::services::NodePlatform,
@@ -54,14 +54,16 @@ const HOLD_STEP: Duration = Duration::from_millis(100);
 /// A request came long before its turn, and is not served.
 #[derive(Debug, Error)]
 #[error(
-    "the quota {} of {principal} with client.id {client_id:?} is used up for the next {wait_s} s: raise it \
+    "the quota {} of {principal} with client.id {client_id:?}{} is used up for the next {wait_s} s: raise it \
      (millrace quota set), or let the clients that share it send smaller requests",
-    key.name()
+    key.name(),
+    topic.as_ref().map_or_else(String::new, |topic| format!(", which writes to {topic},"))
 )]
 pub struct OverQuota {
     key: QuotaKey,
     principal: Arc<str>,
     client_id: String,
+    topic: Option<String>,
     wait_s: u64,
 }
 
@@ -69,6 +71,7 @@ pub struct OverQuota {
 /// request that is not paid for, so a bucket's debt is bounded by the number of connections.
 #[derive(Clone, Debug)]
 struct Limit {
+    key: QuotaKey,
     bucket: Arc<Bucket>,
     /// What is allowed a second.
     rate: u64,
@@ -78,9 +81,14 @@ struct Limit {
 }
 
 impl Limit {
-    fn new(bucket: Arc<Bucket>, rate: u64) -> Self {
+    fn new(key: QuotaKey, bucket: Arc<Bucket>, rate: u64) -> Self {
         let turn = Cell::new(None);
-        Self { bucket, rate, turn }
+        Self {
+            key,
+            bucket,
+            rate,
+            turn,
+        }
     }
 
     /// Time until the connection's turn. A new connection waits for the debt beyond one pause, so
@@ -101,8 +109,9 @@ impl Limit {
 }
 
 /// Quotas of one connection.
-#[derive(Default, Debug)]
+#[derive(Debug)]
 pub struct ClientQuotas {
+    meter: Rc<Meter>,
     limits: RefCell<ClientLimits>,
     paused_until: Cell<Option<Instant>>,
 }
@@ -126,17 +135,13 @@ impl ClientLimits {
     /// The quota for which a request must wait longest, and that time. `None` if it need not wait.
     fn awaited(&self, service: &Service<impl NodePlatform>, request: &Decoded) -> Option<(QuotaKey, Duration)> {
         let of_api = match (request.api, request.version) {
-            (Api::Produce, _) => Some((QuotaKey::ProducerByteRate, &self.produce)),
+            (Api::Produce, _) => self.produce.as_ref(),
             // Later versions have an error for it (KIP-599).
-            (Api::CreateTopics, ..6) | (Api::DeleteTopics, ..5) | (Api::CreatePartitions, ..3) => {
-                Some((QuotaKey::ControllerMutationRate, &self.changes))
-            }
+            (Api::CreateTopics, ..6) | (Api::DeleteTopics, ..5) | (Api::CreatePartitions, ..3) => self.changes.as_ref(),
             _ => None,
         };
-        let all = of_api
-            .into_iter()
-            .chain([(QuotaKey::RequestPercentage, &self.requests)]);
-        let waits = all.filter_map(|(key, limit)| Some((key, limit.as_ref()?.until_turn(now(service)))));
+        let all = of_api.into_iter().chain(&self.requests);
+        let waits = all.map(|limit| (limit.key, limit.until_turn(now(service))));
         waits.filter(|(_, wait)| !wait.is_zero()).max_by_key(|(_, wait)| *wait)
     }
 }
@@ -151,6 +156,14 @@ pub struct Excess<T> {
 }
 
 impl ClientQuotas {
+    pub(crate) fn new(meter: Rc<Meter>) -> Self {
+        Self {
+            meter,
+            limits: RefCell::default(),
+            paused_until: Cell::default(),
+        }
+    }
+
     /// Finds the limits of a client.
     pub async fn update(&self, service: &Rc<Service<impl NodePlatform>>, peer: &Peer, client_id: Option<&ByteString>) {
         let view = service.context.view();
@@ -186,7 +199,7 @@ impl ClientQuotas {
             found.map(|found| {
                 found.map(|(key, entity, rate)| {
                     let bucket = service.buckets.get(now(&service), key, entity, rate);
-                    Limit::new(bucket, rate)
+                    Limit::new(key, bucket, rate)
                 })
             })
         });
@@ -230,6 +243,7 @@ impl ClientQuotas {
             // time.
             let latest = || now(service) + HOLD_MAX.mul_f64(0.5 + fastrand::f64() / 2.0);
             let deadline = *deadline.get_or_insert_with(latest);
+            self.meter.count_pause(service, key, wait.min(HOLD_MAX));
             service.context.sleep(wait.min(HOLD_STEP)).await;
             // A producer with `acks=0` waits for no response, and would not send the request again.
             let is_unanswered = matches!(&request.body, Body::Produce(produce) if produce.acks == 0);
@@ -240,6 +254,7 @@ impl ClientQuotas {
                     key,
                     principal: Arc::clone(principal),
                     client_id: client_id.to_string(),
+                    topic: self.meter.throttled_topic(service, key),
                     wait_s: wait.as_secs().max(1),
                 });
             }
@@ -251,7 +266,10 @@ impl ClientQuotas {
     pub(crate) fn defer_fetch(&self, service: &Service<impl NodePlatform>) -> Option<i32> {
         let wait = self.limits.borrow().fetch.as_ref()?.until_turn(now(service));
         // Clients recognize such a response by a throttle time above 0.
-        (!wait.is_zero()).then(|| self.pause(service, wait.min(PAUSE_MAX)).max(1))
+        (!wait.is_zero()).then(|| {
+            self.pause(service, QuotaKey::ConsumerByteRate, wait.min(PAUSE_MAX))
+                .max(1)
+        })
     }
 
     /// Bytes that one fetch may return: the connection's share of what the quota allows in the
@@ -337,15 +355,16 @@ impl ClientQuotas {
         tolerance: &Tolerance,
     ) -> i32 {
         let Some(limit) = limit else { return 0 };
-        self.pause(service, limit.take(now(service), amount, tolerance))
+        self.pause(service, limit.key, limit.take(now(service), amount, tolerance))
     }
 
     /// Notes that the connection is not to be read for some time. Returns the throttle time for the
     /// response, ms.
-    fn pause(&self, service: &Service<impl NodePlatform>, pause: Duration) -> i32 {
+    fn pause(&self, service: &Service<impl NodePlatform>, key: QuotaKey, pause: Duration) -> i32 {
         if pause.is_zero() {
             return 0;
         }
+        self.meter.count_pause(service, key, pause);
         let until = service.context.now() + pause;
         self.paused_until.set(self.paused_until.get().max(Some(until)));
         i32::try_from(pause.min(TOLD_MAX).as_millis()).unwrap_or(i32::MAX)
@@ -383,7 +402,7 @@ mod tests {
     /// after each request, served or not.
     fn served(clients: usize, cost_s: u64, reconnect: bool) -> Vec<u64> {
         let bucket = Arc::default();
-        let connect = || Limit::new(Arc::clone(&bucket), 1);
+        let connect = || Limit::new(QuotaKey::ProducerByteRate, Arc::clone(&bucket), 1);
         let mut all: Vec<_> = (0..clients).map(|_| (Duration::from_secs(1), connect(), 0)).collect();
         let mut random = fastrand::Rng::with_seed(1);
         loop {

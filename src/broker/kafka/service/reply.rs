@@ -7,7 +7,7 @@ use millrace_net::kafka::{
     envelope::{EncodeError, Encoded},
 };
 
-use super::Service;
+use super::{Service, activity::Meter};
 use crate::node::services::NodePlatform;
 
 /// What is sent back.
@@ -23,10 +23,11 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// An encoded response to a request of `api`, whose errors are counted. An encoding error
-    /// closes the connection, since the request cannot get a response.
+    /// An encoded response to a request of `api`, whose errors are counted, after the login also for its client. An
+    /// encoding error closes the connection, since the request cannot get a response.
     pub(crate) fn encoded<T>(
         service: &Service<impl NodePlatform>,
+        meter: Option<&Meter>,
         api: Api,
         encoded: Result<Encoded<T>, EncodeError>,
         reply: impl FnOnce(T) -> Self,
@@ -34,6 +35,9 @@ impl Reply {
         match encoded {
             Ok(encoded) => {
                 service.stats.count_errors(api, &encoded.errors);
+                if let Some(meter) = meter {
+                    meter.count_errors(service, &encoded.errors);
+                }
                 reply(encoded.bytes)
             }
             Err(error) => {

@@ -198,6 +198,20 @@ impl ShareSessions {
         Self { table, bytes_max }
     }
 
+    /// The member id of each session of a group.
+    #[must_use]
+    pub fn members(&self, group: &str) -> BTreeMap<Holder, Arc<str>> {
+        let first = SessionKey {
+            group: group.into(),
+            endpoint: 0,
+            principal: Arc::default(),
+            member: Arc::default(),
+        };
+        let table = self.table();
+        let of_group = (table.entries.range(first..)).take_while(|(key, _)| *key.group == *group);
+        (of_group.map(|(key, entry)| (entry.session.holder, Arc::clone(&key.member)))).collect()
+    }
+
     fn table(&self) -> MutexGuard<'_, Table> {
         self.table.lock().expect("a panic ends the process")
     }

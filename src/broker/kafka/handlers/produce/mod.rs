@@ -37,7 +37,7 @@ use crate::{
             topics::{find, view_for},
         },
         errors::{Failure, of_partition, of_produce},
-        service::{Peer, Service, Unappended, idle},
+        service::{Peer, Service, Unappended, activity::Direction, idle},
     },
     node::services::NodePlatform,
     partitions::{Acked, Append, Wait, append::AppendingClient},
@@ -150,6 +150,8 @@ pub(crate) async fn prepare(
                             response.log_append_time_ms = now;
                         }
                     }
+                    let bytes = append.batches.iter().map(|(_, batch)| batch.len()).sum();
+                    peer.meter.count_bytes(Direction::Produced, append.key, bytes);
                     appends.push((shard, append));
                 }
                 Err(refused) => {
@@ -305,6 +307,10 @@ type Appended = Result<Result<Acked, BrokerError>, Stopping>;
 impl Prepared {
     pub(crate) fn version(&self) -> i16 {
         self.version
+    }
+
+    pub(crate) fn topics(&self) -> &[TopicProduceResponse] {
+        &self.responses
     }
 
     /// Has a transactional batch whose sequence number goes back get UNKNOWN_PRODUCER_ID. librdkafka then aborts and
