@@ -30,6 +30,7 @@ SECTIONS = {
     "shard_metrics.rs": "Shards",
     "limit_metrics.rs": "Limits and stalls",
     "stalls.rs": "Limits and stalls",
+    "client_metrics.rs": "Users",
     "group_metrics.rs": "Groups",
     "share_metrics.rs": "Share groups",
     "transaction_metrics.rs": "Transactions",

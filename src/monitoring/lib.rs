@@ -9,6 +9,7 @@
 //! and to log [`stalls`].
 
 mod cleaner_metrics;
+mod client_metrics;
 mod console;
 mod group_metrics;
 mod group_report;
@@ -225,6 +226,7 @@ impl Pages {
                 let totals = &mut self.totals.borrow_mut();
                 let mut page = metrics::broker(&reports, totals, connections, data_dir);
                 metrics::add_io_driver(&mut page, &self.monitor.shared.static_settings);
+                client_metrics::add(&mut page, &self.monitor.clients.users);
                 self.stalls.add_to(&mut page);
                 if let Some(registry) = registry {
                     registry_metrics::add(&mut page, &registry.counters);

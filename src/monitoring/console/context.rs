@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures_lite::future::BoxedLocal;
 use millrace_broker::{
     kafka::{
+        common::clients::ClientList,
         schemas::mailbox::{Mailbox, MailboxError},
         service::Service,
     },
@@ -78,6 +79,7 @@ pub(crate) struct Console {
     pub(super) group: Recent<(NodeId, String), Coordinated<GroupCopy>>,
     pub(super) transactions: Recent<(), Coordinated<TransactionCopy>>,
     pub(super) mirrors: Recent<(), Result<Vec<Status>, RequestFailure>>,
+    pub(super) clients: Recent<Question, Gathered<Partial<ClientList>>>,
     pub(super) history: RecordedHistory,
     pub(super) histories: Recent<(), Gathered<NodeHistory>>,
     pub(super) summaries: Recent<Question, Gathered<Partial<NodeSummary>>>,
@@ -109,6 +111,7 @@ impl Console {
             group: Recent::default(),
             transactions: Recent::default(),
             mirrors: Recent::default(),
+            clients: Recent::default(),
             history: RecordedHistory::default(),
             histories: Recent::default(),
             summaries: Recent::default(),

@@ -19,6 +19,7 @@ const FILES: &[(&str, &str, &str)] = &[
     served!(JAVASCRIPT, "/console.js"),
     served!(SVG, "/icon.svg"),
     served!(JAVASCRIPT, "/pages/access.js"),
+    served!(JAVASCRIPT, "/pages/clients.js"),
     served!(JAVASCRIPT, "/pages/cores.js"),
     served!(JAVASCRIPT, "/pages/group.js"),
     served!(JAVASCRIPT, "/pages/groups.js"),

@@ -1,6 +1,7 @@
 //! The formats that the consoles of two nodes exchange, listed for golden tests and for the fuzzer.
 
 use bytes::Bytes;
+use millrace_broker::kafka::common::clients::ClientList;
 use serde::{Serialize, de::DeserializeOwned};
 
 use super::{
@@ -42,6 +43,7 @@ pub const FORMATS: &[Format] = &[
     format_of!(Question, "question"),
     format_of!(Partial<Ends>, "high_watermarks"),
     format_of!(Partial<NodeSummary>, "summary"),
+    format_of!(Partial<ClientList>, "clients"),
     format_of!(NodeHistory, "history"),
     format_of!(NodeCores, "cores"),
     format_of!(Partial<TopicSums>, "topics"),

@@ -7,6 +7,7 @@
 pub mod browse;
 mod buckets;
 mod census;
+mod clients;
 mod context;
 mod coordinators;
 mod copier;

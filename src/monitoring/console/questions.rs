@@ -1,6 +1,7 @@
 //! What nodes ask each other in calls of the kind `ConsoleState`. Questions and responses are JSON.
 //! Later versions may add questions and optional fields, and change nothing else.
 
+use millrace_broker::kafka::common::clients::ClientsQuery;
 use serde::{Deserialize, Serialize};
 
 use super::viewer::Visitor;
@@ -20,6 +21,12 @@ pub(super) enum Question {
         visitor: Visitor,
         node: i32,
         replicas: usize,
+    },
+    /// Its clients, as far as the visitor may see them. `node` serves the visitor.
+    Clients {
+        visitor: Visitor,
+        node: i32,
+        query: ClientsQuery,
     },
     /// For each topic, the sums of the partitions that it leads.
     Topics,

@@ -111,6 +111,17 @@ pub(super) struct Partial<T> {
     log_starts: Ends,
 }
 
+impl<T> Partial<T> {
+    /// `shards` has `None` for each core that has not responded.
+    pub(super) fn of_shards<S>(found: T, shards: &[Option<S>]) -> Self {
+        Self {
+            found,
+            silent_cores: (0..shards.len()).filter(|core| shards[*core].is_none()).collect(),
+            log_starts: Ends::default(),
+        }
+    }
+}
+
 impl<T> Gathered<Partial<T>> {
     /// The nodes that did not respond, and those that responded for only some of their cores.
     pub(super) fn gaps(&self) -> Vec<Unanswered> {

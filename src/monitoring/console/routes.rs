@@ -7,6 +7,7 @@ use millrace_broker::replication::calls::Channel;
 use millrace_cluster::metadata::NodeId;
 
 use super::{
+    clients,
     context::Console,
     coordinators, cores, groups, history,
     http::{
@@ -16,7 +17,7 @@ use super::{
     mirrors, nodes, overview,
     questions::Question,
     records, replicas, schemas, security, state, topic, topics, transactions,
-    viewer::{Viewer, Visitor, serves_stranger},
+    viewer::{Viewer, Visitor},
 };
 use crate::monitor::Monitor;
 
@@ -52,6 +53,7 @@ async fn route(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &
         "/console/overview" => overview::of_cluster(console, &viewer, query).await,
         "/console/history" => history::of_cluster(console, &viewer, query).await,
         "/console/cores" => cores::of_cluster(console, &viewer, query).await,
+        "/console/clients" => clients::list(console, &viewer, query).await,
         "/console/groups" => groups::list(console, &viewer, query).await,
         "/console/group" => groups::describe(console, &viewer, query).await,
         "/console/transactions" => transactions::list(console, &viewer, query).await,
@@ -88,13 +90,19 @@ async fn respond_with_state(console: &Rc<Console>, question: Question) -> Reply 
         Question::Summary { visitor } => overview::own_summary(console, &Viewer::new(console, visitor, view)).await,
         Question::History => console.history.answer(),
         Question::Cores {
-            mut visitor,
+            visitor,
             node,
             replicas,
         } => {
-            visitor.is_locked_out |=
-                visitor.user.is_none() && !serves_stranger(console, &view, NodeId(node), visitor.host);
-            cores::own(console, &Viewer::new(console, visitor, view), replicas).await
+            cores::own(
+                console,
+                &Viewer::through(console, visitor, NodeId(node), view),
+                replicas,
+            )
+            .await
+        }
+        Question::Clients { visitor, node, query } => {
+            clients::own(console, &Viewer::through(console, visitor, NodeId(node), view), &query).await
         }
         Question::Topics => topics::own_sums(console, &view).await,
         Question::Topic { id, partitions } => topic::own_replicas(console, &view, id, partitions.as_deref()).await,

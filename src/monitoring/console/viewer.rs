@@ -57,6 +57,12 @@ impl Viewer {
         }
     }
 
+    /// A visitor of the console of `node`, who is locked out unless this node would serve them too.
+    pub(super) fn through(console: &Console, mut visitor: Visitor, node: NodeId, view: Arc<View>) -> Self {
+        visitor.is_locked_out |= visitor.user.is_none() && !serves_stranger(console, &view, node, visitor.host);
+        Self::new(console, visitor, view)
+    }
+
     /// The visitor, for another node to check against its own metadata.
     pub(super) fn visitor(&self) -> Visitor {
         Visitor {

@@ -136,6 +136,7 @@ def test_every_page_is_readable_in_each_size_and_colour_scheme(tab):
         ("search", "#/topic/records?name=orders&search=trace-35", ".match"),
         ("groups", "#/groups", "td"),
         ("group", "#/group?id=billing", "td"),
+        ("clients", "#/clients", "td"),
         ("transactions", "#/transactions", "td"),
         ("users", "#/users", "td"),
         ("acls", "#/acls", "td"),

@@ -14,7 +14,7 @@ const LIMIT_MAX: usize = 1_000;
 #[derive(Debug)]
 pub(in crate::console) struct List {
     /// In lower case.
-    filter: String,
+    pub filter: String,
     /// The column to sort by.
     pub sort: &'static str,
     is_descending: bool,

@@ -1,6 +1,7 @@
 // The frame of the console: it shows the page that the address names, and keeps it up to date.
 
 import { aclsPage, usersPage } from './pages/access.js'
+import { clientsPage } from './pages/clients.js'
 import { coresPage } from './pages/cores.js'
 import { groupPage } from './pages/group.js'
 import { groupsPage } from './pages/groups.js'
@@ -8,7 +9,7 @@ import { mirrorsPage } from './pages/mirrors.js'
 import { overviewPage } from './pages/overview.js'
 import { showRecords } from './pages/records.js'
 import { schemasPage, subjectPage } from './pages/schemas.js'
-import { topicGroupsPage, topicPage, topicRecordsPage, topicSettingsPage } from './pages/topic.js'
+import { topicClientsPage, topicGroupsPage, topicPage, topicRecordsPage, topicSettingsPage } from './pages/topic.js'
 import { topicsPage } from './pages/topics.js'
 import { transactionsPage } from './pages/transactions.js'
 import { current, followRecordsLink, href } from './ui/address.js'
@@ -47,10 +48,12 @@ const ROUTES = new Map(/** @type {[string, Route][]} */ ([
   ['topics', { menu: 'Topics', page: topicsPage }],
   ['topic', { menu: 'Topics', page: topicPage }],
   ['topic/records', { menu: 'Topics', page: topicRecordsPage, live: showRecords }],
+  ['topic/clients', { menu: 'Topics', page: topicClientsPage }],
   ['topic/groups', { menu: 'Topics', page: topicGroupsPage }],
   ['topic/settings', { menu: 'Topics', page: topicSettingsPage }],
   ['groups', { menu: 'Groups', page: groupsPage }],
   ['group', { menu: 'Groups', page: groupPage }],
+  ['clients', { menu: 'Clients', page: clientsPage }],
   ['transactions', { menu: 'Transactions', page: transactionsPage }],
   ['schemas', { menu: 'Schemas', page: schemasPage }],
   ['subject', { menu: 'Schemas', page: subjectPage }],
@@ -178,6 +181,8 @@ function showRefresh() {
     isPaused = !isPaused
     showRefresh()
   }
+  // Parts that update themselves look at this.
+  byId('refresh').toggleAttribute('data-paused', isPaused)
   patch(byId('refresh'), [
     soft(`${isPaused ? 'Paused' : 'Updated'} ${clock(updatedAt)}`),
     h('button', { type: 'button', onclick: toggle }, isPaused ? 'Resume' : 'Pause'),

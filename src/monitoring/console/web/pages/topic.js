@@ -1,4 +1,4 @@
-// One topic, in four tabs: its partitions, records, groups and settings.
+// One topic, in five tabs: its partitions, records, clients, groups and settings.
 
 import { href } from '../ui/address.js'
 import { get } from '../ui/api.js'
@@ -9,6 +9,7 @@ import { list, listParameters, table } from '../ui/table.js'
 import {
   badge, charts, code, empty, figures, heading, hint, name, nodeLink, notice, panel, soft, tabs,
 } from '../ui/widgets.js'
+import { clientList, getClients } from './clients.js'
 import { getGroups, groupList } from './groups.js'
 import { uploadLag } from './topics.js'
 
@@ -52,7 +53,10 @@ import { uploadLag } from './topics.js'
  * @property {string} source
  */
 
-const TABS = { topic: 'Partitions', 'topic/records': 'Records', 'topic/groups': 'Groups', 'topic/settings': 'Settings' }
+const TABS = {
+  topic: 'Partitions', 'topic/records': 'Records', 'topic/clients': 'Clients', 'topic/groups': 'Groups',
+  'topic/settings': 'Settings',
+}
 
 /** @type {Column<Setting>[]} */
 const SETTING_COLUMNS = [
@@ -195,6 +199,13 @@ export async function topicPage(query, signal) {
  */
 export async function topicRecordsPage(query, signal) {
   return view(await getTopic(query, signal), 'topic/records', null)
+}
+
+/** @type {Page} */
+export async function topicClientsPage(query, signal) {
+  const [topic, clients] = await Promise.all([getTopic(query, signal), getClients(query, signal, query.get('name'))])
+  const none = 'No client has written or read this topic in the last five minutes.'
+  return view(topic, 'topic/clients', clientList(query, clients, none), clients)
 }
 
 /** @type {Page} */
