@@ -22,6 +22,7 @@ use millrace_cli::{
         backup::Backup,
         cert::Cert,
         chosen_cluster,
+        client::Client,
         cluster::Cluster,
         config::Config,
         consume::Consume,
@@ -37,6 +38,7 @@ use millrace_cli::{
         schema::Schema,
         set_aside::SetAside,
         support_bundle::SupportBundle,
+        top::Top,
         topic::TopicCommands,
         txn::Txn,
         user::User,
@@ -116,6 +118,11 @@ enum Command {
     /// Manages consumer groups and their committed offsets.
     #[command(subcommand)]
     Group(GroupCommand),
+    /// Shows who uses the cluster: each client's rates, errors and throttled time.
+    #[command(subcommand)]
+    Client(Client),
+    /// Shows the busiest topics, clients and groups, live.
+    Top(Top),
     /// Shows transactions, finds those that hang, and aborts them.
     #[command(subcommand)]
     Txn(Txn),
@@ -334,6 +341,8 @@ fn main() -> ExitCode {
         Command::Produce(produce) => finish(produce.run().map(|()| String::new())),
         Command::Consume(consume) => finish(consume.run().map(|()| String::new())),
         Command::Group(group) => finish(group.run()),
+        Command::Client(client) => finish(client.run()),
+        Command::Top(top) => finish(top.run()),
         Command::Txn(txn) => finish(txn.run()),
         Command::Schema(schema) => match schema.run() {
             Ok((text, exit_code)) => print(&text, ExitCode::from(exit_code)),
