@@ -10,6 +10,7 @@ pub mod produce;
 mod record_json;
 pub mod resend;
 pub mod retried_batches;
+mod schema_source;
 mod signals;
 pub mod stored_batches;
 pub mod text;

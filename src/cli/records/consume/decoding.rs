@@ -3,20 +3,17 @@
 
 use std::{
     collections::BTreeMap,
-    path::Path,
     time::{Duration, Instant},
 };
 
-use millrace_broker::schema_registry::{Login, Registry};
-use millrace_cli_common::profile_file::{REGISTRY_LOGIN, REGISTRY_PREFIX, REGISTRY_URL};
 use millrace_client::{
     Config, Error,
     consumer::{Record, fetch_description},
-    requests::{ClientError, Target, tell, terminal::escaped},
+    requests::{tell, terminal::escaped},
 };
-use millrace_values::{Cache, Decoder, Framed, KeyOrValue, Loaded, SchemaId, Subject, TypeId};
+use millrace_values::{Cache, Decoder, Framed, KeyOrValue, Loaded, Subject, TypeId};
 
-use super::built_in::BuiltIn;
+use crate::schema_source::SchemaSource;
 
 /// Bytes of the JSON of one key or value.
 const JSON_BYTES_MAX: usize = 16 << 20;
@@ -53,29 +50,6 @@ impl Decoded {
     }
 }
 
-/// Where schemas come from.
-pub(super) enum SchemaSource {
-    Url(Box<Registry>),
-    BuiltIn(BuiltIn),
-}
-
-impl SchemaSource {
-    /// The registry that the user has named, or else that of the cluster.
-    pub(super) fn of(named: Option<Registry>, cluster: &Target) -> Self {
-        match named {
-            Some(registry) => Self::Url(Box::new(registry)),
-            None => Self::BuiltIn(BuiltIn::new(cluster.clone())),
-        }
-    }
-
-    fn load(&mut self, subject: Option<&Subject>, id: SchemaId) -> Result<Decoder, String> {
-        match self {
-            Self::Url(registry) => registry.load(subject, id),
-            Self::BuiltIn(registry) => registry.load(subject, id),
-        }
-    }
-}
-
 /// The sources of types, and what was loaded from them.
 pub(super) struct Decoding {
     config: Config,
@@ -86,39 +60,6 @@ pub(super) struct Decoding {
     subjects: BTreeMap<String, [Subject; 2]>,
     /// Keys and values that were not decoded.
     failures: u64,
-}
-
-/// The registry of `--schema-registry`, or else that of the client properties. Their login is sent
-/// only to the address that they name.
-pub(super) fn registry(flag: Option<&str>, all: &BTreeMap<String, String>) -> Result<Option<Registry>, ClientError> {
-    let property = |name: &str| all.get(name).map(String::as_str).filter(|value| !value.is_empty());
-    let Some(url) = flag.or(property(REGISTRY_URL)) else {
-        return Ok(None);
-    };
-    let of_login = |name: &str| {
-        let value = property(&format!("{REGISTRY_PREFIX}{name}")).or(property(name));
-        value.filter(|_| property(REGISTRY_URL) == Some(url))
-    };
-    let [user_info, token, token_file, logical_cluster, identity_pool] = REGISTRY_LOGIN.map(of_login);
-    // A file that is shared with Confluent's clients may have both kinds of login, and say which one counts.
-    let has_token = token.or(token_file).is_some();
-    let login = match user_info.is_none() || has_token && of_login("bearer.auth.credentials.source").is_some() {
-        true => Login {
-            user_info: None,
-            token,
-            token_file: token_file.map(Path::new),
-            logical_cluster,
-            identity_pool,
-        },
-        false => Login {
-            user_info,
-            ..Login::default()
-        },
-    };
-    let registry = Registry::new(url, login);
-    registry
-        .map(Some)
-        .map_err(|error| ClientError::Refused(error.to_string()))
 }
 
 impl Decoding {

@@ -3,7 +3,6 @@
 //! The start is checked with single requests, so that a wrong name or a missing leader fails at once.
 //! [`reading`] then runs the consumer, or [`working`] the member of a share group.
 
-mod built_in;
 mod decoding;
 mod formatter;
 mod plan;
@@ -293,13 +292,13 @@ impl ConsumeOptions {
         if self.no_decode || !(is_asked || io::stdout().is_terminal()) {
             return Ok(None);
         }
-        let registry = match decoding::registry(self.schema_registry.as_deref(), properties) {
+        let registry = match crate::schema_source::registry(self.schema_registry.as_deref(), properties) {
             // A file that is shared with other clients may name a registry that cannot be used here.
             Err(error) if !is_asked => {
                 tell(format_args!("millrace: no schemas are looked up: {error}"));
                 None
             }
-            registry => Some(decoding::SchemaSource::of(registry?, target)),
+            registry => Some(crate::schema_source::SchemaSource::of(registry?, target)),
         };
         Ok(Some(Decoding::new(config.clone(), registry)))
     }
