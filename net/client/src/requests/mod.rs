@@ -4,9 +4,11 @@
 //! [`Target`] says; [`terminal`] prints for people.
 //!
 //! Beside them, [`wire`] is for load generators, which own their sockets and pipeline requests.
+//! [`key_search`] decides which partitions a search for a key reads.
 
 pub mod connection;
 pub mod error;
+pub mod key_search;
 pub mod terminal;
 pub mod wire;
 

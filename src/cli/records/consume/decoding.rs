@@ -3,6 +3,7 @@
 
 use std::{
     collections::BTreeMap,
+    fmt::Display,
     time::{Duration, Instant},
 };
 
@@ -111,6 +112,23 @@ impl Decoding {
             ));
         }
         decoded.error = Some(error);
+    }
+
+    /// Replaces `json` with a record's key. Returns false if the key names no schema.
+    ///
+    /// # Errors
+    /// Why a key that seems to name one cannot be decoded.
+    pub(super) fn decode_key(&mut self, record: &Record<'_>, json: &mut Vec<u8>) -> Result<bool, String> {
+        let Some(framed) = (record.key()).and_then(|key| Framed::of(KeyOrValue::Key, key, record.headers())) else {
+            return Ok(false);
+        };
+        let failed = |reason: &dyn Display| format!("{}: {reason}", framed.id());
+        let decoder = self.decoder(record.topic(), KeyOrValue::Key, framed.id());
+        let decoder = decoder.ok_or_else(|| failed(&"there is no registry to ask; name one with --schema-registry"))?;
+        json.clear();
+        let decoder = decoder.map_err(|reason| failed(&reason))?;
+        (decoder.write_json(&framed, json, JSON_BYTES_MAX)).map_err(|error| failed(&error))?;
+        Ok(true)
     }
 
     /// `None` for a schema if there is no registry.

@@ -30,6 +30,19 @@ pub(super) struct Plan {
 }
 
 impl Plan {
+    /// Moves some partitions into a plan of their own; `None` if there are none. For a plan with starts and ends.
+    pub(super) fn split_off(&mut self, is_chosen: impl Fn(&TopicPartition) -> bool) -> Option<Self> {
+        let starts: Places = self.starts.as_mut()?.extract_if(.., |key, _| is_chosen(key)).collect();
+        let ends: Places = (self.ends.as_mut()?.extract_if(.., |key, _| starts.contains_key(key))).collect();
+        (!starts.is_empty()).then(|| Self {
+            topics: self.topics.clone(),
+            group: self.group.clone(),
+            starts: Some(starts),
+            ends: Some(ends),
+            ..*self
+        })
+    }
+
     /// The offset before which a partition is printed. A partition that was added has nothing to
     /// print.
     pub(super) fn end(&self, key: &TopicPartition) -> i64 {

@@ -19,13 +19,18 @@ use rustix::{
 
 use super::{
     decoding::{Decoded, Decoding, Label},
+    finder::Finder,
     formatter::Formatter,
+    reading::OUTPUT_BYTES,
 };
 use crate::{
     meter::Meter,
     record_json::JsonRecord,
     text::{Encoding, Fields, Format},
 };
+
+/// Records with other keys after which the output is written, however short it is.
+const SKIPPED_MAX: u32 = 1 << 16;
 
 /// How a record is printed.
 pub(super) enum Form {
@@ -53,6 +58,10 @@ pub(super) struct Printer {
     decoding: Option<Decoding>,
     key: Decoded,
     value: Decoded,
+    /// Chooses the records that are printed; `None` for all.
+    pub(super) finder: Option<Finder>,
+    /// Records that the finder has refused since the output was last due.
+    skipped: u32,
     /// How many may still be printed.
     pub(super) left: u64,
     /// The number of printed records.
@@ -73,6 +82,8 @@ impl Printer {
                 true => Encoding::Escaped,
                 false => Encoding::Raw,
             },
+            finder: None,
+            skipped: 0,
             left,
             count: 0,
         })
@@ -105,7 +116,25 @@ impl Printer {
         }
     }
 
+    /// Whether it is time to write the output.
+    pub(super) fn is_due(&mut self) -> bool {
+        let is_due = self.out.len() >= OUTPUT_BYTES || self.skipped >= SKIPPED_MAX;
+        if is_due {
+            self.skipped = 0;
+        }
+        is_due
+    }
+
+    /// Whether [`Self::print`] prints a record.
+    pub(super) fn wants(&mut self, record: &Record<'_>) -> bool {
+        self.finder.as_mut().is_none_or(|finder| finder.has_key(record))
+    }
+
     pub(super) fn print(&mut self, record: &Record<'_>) -> io::Result<()> {
+        if !self.wants(record) {
+            self.skipped += 1;
+            return Ok(());
+        }
         self.left -= 1;
         self.count += 1;
         match self.ends.get_mut(record.topic_partition()) {

@@ -17,7 +17,10 @@ use millrace_client::{
     requests::ClientError,
 };
 
-use super::reading::{LEAVING, TICK};
+use super::{
+    printer::Printer,
+    reading::{LEAVING, TICK},
+};
 use crate::client_errors::explained;
 
 /// How many times wider a window is than the one after it.
@@ -89,10 +92,11 @@ impl Search {
     }
 
     /// `None` if the window continues after the batch.
-    fn read(&mut self, batch: &mut Batch) -> Result<Option<TailStep>, ClientError> {
+    fn read(&mut self, batch: &mut Batch, printer: &mut Printer) -> Result<Option<TailStep>, ClientError> {
         while let Some(record) = batch.next_record() {
-            let offset = record.map_err(explained)?.offset();
-            if self.meet(offset) {
+            let record = record.map_err(explained)?;
+            let offset = record.offset();
+            if printer.wants(&record) && self.meet(offset) {
                 return Ok(Some(TailStep::Found(offset)));
             }
             if offset + 1 >= self.window.end {
@@ -103,12 +107,13 @@ impl Search {
     }
 }
 
-/// For each partition with the offsets in `logs`, the offset from which it has `count` records, or
-/// its start if it has fewer. After a signal the result is incomplete.
+/// For each partition with the offsets in `logs`, the offset from which it has `count` records that
+/// `printer` wants, or its start if it has fewer. After a signal the result is incomplete.
 pub(super) fn starts(
     mut consumer: Consumer,
     logs: impl Iterator<Item = (TopicPartition, Range<i64>)>,
     count: u64,
+    printer: &mut Printer,
     stop: &AtomicBool,
 ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
     let (mut found, mut searches) = (BTreeMap::new(), BTreeMap::new());
@@ -126,7 +131,7 @@ pub(super) fn starts(
             Some(Event::Data(mut batch)) => {
                 let key = batch.partition().clone();
                 let Some(search) = searches.get_mut(&key) else { continue };
-                (key, search.read(&mut batch)?)
+                (key, search.read(&mut batch, printer)?)
             }
             Some(Event::Moved { partition, offset, .. }) => match searches.get_mut(&partition) {
                 None => continue,

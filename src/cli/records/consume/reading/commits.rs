@@ -18,7 +18,7 @@ use crate::client_errors::explained;
 /// Interval at which a pending commit is polled.
 const COMMIT_TICK: Duration = Duration::from_millis(2);
 
-impl Reading {
+impl Reading<'_> {
     /// Commits what was printed about once a second, without waiting for the coordinator.
     pub(super) fn commit_if_due(&mut self) -> Result<(), ClientError> {
         if self.plan.group.is_none() || self.committed_at.elapsed() < COMMIT {

@@ -24,7 +24,7 @@ impl Activity {
     }
 }
 
-impl Reading {
+impl Reading<'_> {
     /// Whether the idle timeout is over, and the leaders confirm that all is printed. Silence alone
     /// may also be a slow join, or a cluster that is down.
     pub(super) fn is_idle(&mut self) -> Result<bool, ClientError> {
@@ -44,7 +44,7 @@ impl Reading {
             partitions.entry(key.topic.clone()).or_default().insert(key.partition);
         }
         for (topic, indexes) in &partitions {
-            let ends = offsets::resolve_isolated(&mut self.cluster, topic, indexes, Place::End, self.plan.isolation)?;
+            let ends = offsets::resolve_isolated(self.cluster, topic, indexes, Place::End, self.plan.isolation)?;
             let mut of_topic = self.printed.iter().filter(|(key, _)| key.topic == *topic);
             if of_topic.any(|(key, printed)| printed.offset < ends[&key.partition]) {
                 return Ok(false);

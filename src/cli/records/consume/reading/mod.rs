@@ -47,12 +47,12 @@ pub(super) const PIECE_BYTES: usize = 4096;
 /// How long the last commit is tried, and the one before a rebalance.
 pub(super) const LEAVING: Duration = Duration::from_secs(5);
 
-pub(super) struct Reading {
+pub(super) struct Reading<'a> {
     plan: Plan,
     consumer: Consumer,
     /// Used to look up end offsets.
-    cluster: Cluster,
-    printer: Printer,
+    cluster: &'a mut Cluster,
+    printer: &'a mut Printer,
     /// Positions after the records that were written out. They outlast a rebalance, so that a member
     /// that gets a partition back prints nothing twice, even if its commit has failed.
     printed: Offsets,
@@ -79,12 +79,12 @@ pub(super) struct Reading {
     stop: Arc<AtomicBool>,
 }
 
-impl Reading {
+impl<'a> Reading<'a> {
     pub(super) fn new(
         plan: Plan,
         consumer: Consumer,
-        cluster: Cluster,
-        printer: Printer,
+        cluster: &'a mut Cluster,
+        printer: &'a mut Printer,
         stop: Arc<AtomicBool>,
     ) -> Self {
         let starts = plan.starts.iter().flatten();
@@ -111,16 +111,17 @@ impl Reading {
         }
     }
 
-    /// Returns the number of printed records.
-    pub(super) fn run(mut self) -> Result<u64, ClientError> {
+    /// Returns whether all partitions were printed to their ends.
+    pub(super) fn run(mut self) -> Result<bool, ClientError> {
         let ended = match self.begin().and_then(|()| self.read()) {
             Err(ClientError::Stream { source, .. }) if source.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             ended => ended,
         };
+        let is_read = self.is_read();
         let committed = self.commit_last();
         // If it fails, the coordinator notices it by the missing heartbeats.
         _ = self.consumer.close(LEAVING);
-        ended.and(committed).map(|()| self.printer.count)
+        ended.and(committed).map(|()| is_read)
     }
 
     fn begin(&mut self) -> Result<(), ClientError> {
@@ -167,8 +168,11 @@ impl Reading {
                         // It fails only for a partition that is gone anyway.
                         _ = self.consumer.pause(&key);
                     } else {
-                        if self.printer.out.len() >= OUTPUT_BYTES {
+                        if self.printer.is_due() {
                             self.write()?;
+                            if self.printer.finder.is_some() {
+                                self.pass_markers();
+                            }
                             meter.update(|| self.progress());
                         }
                         continue;
@@ -327,7 +331,7 @@ impl Reading {
                 continue;
             }
             // A new leader's high watermark may be behind; ListOffsets waits for it (KIP-207).
-            let end = match offsets::resolve(&mut self.cluster, &key.topic, &[key.partition].into(), Place::End) {
+            let end = match offsets::resolve(self.cluster, &key.topic, &[key.partition].into(), Place::End) {
                 Err(error) if error.passes() || matches!(error, ClientError::UnknownTopic(_)) => continue,
                 found => found?[&key.partition],
             };
