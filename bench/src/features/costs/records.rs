@@ -139,6 +139,37 @@ pub(super) fn consume(site: &mut Site, partitions: u32) -> Outcome<()> {
     check("printed records", lines, partitions as usize * RECORDS_OF_PARTITION)
 }
 
+pub(super) fn consume_key(site: &mut Site, megabytes: u32) -> Outcome<()> {
+    const PARTITIONS: u32 = 100;
+    const LINE_BYTES: u32 = 200;
+    const RECORDS_OF_KEY: u32 = 5;
+    const WANTED: &str = "order-12";
+    site.start(1, &[])?;
+    let topic = site.topic(PARTITIONS, 1, &[])?;
+    let input = site.file("input")?;
+    let mut file = BufWriter::new(File::create(&input)?);
+    let keys = megabytes * (1_000_000 / LINE_BYTES / RECORDS_OF_KEY);
+    for number in (0..RECORDS_OF_KEY).flat_map(|_| 0..keys) {
+        writeln!(file, "{:x<1$}", format!("order-{number}:"), LINE_BYTES as usize)?;
+    }
+    file.flush()?;
+    host::run((site.millrace(&["produce", &topic, "--key-separator", ":"])).stdin(File::open(input)?))?;
+    let mut command = match site.side {
+        Side::Peer => {
+            let pipe = r#"kcat -q -b "$1" -t "$2" -C -e -K : -X fetch.wait.max.ms=10 | grep "^$3:""#;
+            let mut command = Command::new("sh");
+            command.args(["-c", pipe, "sh", &site.address, &topic, WANTED]);
+            command
+        }
+        _ => site.millrace(&["consume", &topic, "--key", WANTED, "--partitioner", "java"]),
+    };
+    let printed = site.file("printed")?;
+    command.stdout(File::create(&printed)?);
+    site.time_with_programs(|_| host::run(&mut command))?;
+    let lines = fs::read_to_string(printed)?.lines().count();
+    check("printed records", lines, RECORDS_OF_KEY as usize)
+}
+
 pub(super) fn push(site: &mut Site, partitions: u32) -> Outcome<()> {
     const RECORDS: usize = 500;
     site.start(1, &[])?;

@@ -115,6 +115,13 @@ pub(super) const ROWS: &[Row] = &[
         run: records::consume,
     },
     Row {
+        name: "consume-key",
+        work: "`consume --key --partitioner` finds a key among N MB in 100 partitions",
+        size: 50,
+        peer: Peer::Tool("kcat and grep"),
+        run: records::consume_key,
+    },
+    Row {
         name: "push",
         work: "500 lone records reach a consumer of N partitions",
         size: 200,
