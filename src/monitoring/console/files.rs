@@ -23,6 +23,7 @@ const FILES: &[(&str, &str, &str)] = &[
     served!(JAVASCRIPT, "/pages/cores.js"),
     served!(JAVASCRIPT, "/pages/group.js"),
     served!(JAVASCRIPT, "/pages/groups.js"),
+    served!(JAVASCRIPT, "/pages/hot_keys.js"),
     served!(JAVASCRIPT, "/pages/mirrors.js"),
     served!(JAVASCRIPT, "/pages/overview.js"),
     served!(JAVASCRIPT, "/pages/reading.js"),

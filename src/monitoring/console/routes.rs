@@ -67,6 +67,7 @@ async fn route(console: &Rc<Console>, visitor: Visitor, path: &str, raw_query: &
         "/console/topic" => topic::describe(console, &viewer, query).await,
         "/console/browse" => records::browse(console, &viewer, query).await,
         "/console/search" => records::search(console, &viewer, query).await,
+        "/console/hot-keys" => records::hot_keys(console, &viewer, query).await,
 
         _ => Err(RequestFailure::not_found(format!("the console has no route {path}"))),
     }

@@ -151,11 +151,20 @@ impl Cursor {
         starts.zip(self.first..).map(|(start, partition)| (partition, start))
     }
 
+    /// Whether a partition has been given a position.
+    pub(crate) fn is_set(&self, partition: u32) -> bool {
+        self.offset(partition).is_some()
+    }
+
+    fn offset(&self, partition: u32) -> Option<i64> {
+        *self.offsets.get(partition.checked_sub(self.first)? as usize)?
+    }
+
     /// The deleted offsets between the cursor's position in a partition and `start`, where reading
     /// had to begin.
     #[must_use]
     pub fn deleted(&self, partition: u32, start: i64) -> Option<Range<i64>> {
-        let offset = (*self.offsets.get(partition.checked_sub(self.first)? as usize)?)?;
+        let offset = self.offset(partition)?;
         (offset < start).then_some(offset..start)
     }
 

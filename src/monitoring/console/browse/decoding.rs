@@ -7,7 +7,6 @@ use std::{
     time::Instant,
 };
 
-use memchr::memmem::Finder;
 use millrace_layout::TOPIC;
 use millrace_values::{Cache, Framed, Loaded, Subject, TypeId, ValueType};
 use serde::{Deserialize, Serialize};
@@ -15,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     batches::Item,
     messages::{Question, RecordOrGap},
+    needle::Needle,
     record::{self, Match, RecordField},
 };
 
@@ -271,25 +271,37 @@ impl Decoding {
     pub(super) fn search<'a>(
         &self,
         parts: impl Iterator<Item = (RecordField, Framed<'a>)>,
-        finder: &Finder<'_>,
+        needle: &Needle,
         json: &mut Vec<u8>,
     ) -> Searched {
         let (mut found, mut failure) = (None, None);
         for (part, framed) in parts {
-            let Some(decoder) = self.decoder(part, framed.id()) else {
-                return Searched::Missing;
-            };
-            json.clear();
-            let written = decoder.map_err(|reason| reason.to_string()).and_then(|decoder| {
-                let written = decoder.write_json(&framed, json, JSON_BYTES_MAX);
-                written.map(drop).map_err(|error| error.to_string())
-            });
-            match written {
-                Ok(()) => found = found.or_else(|| record::find_in(finder, part, json)),
-                Err(reason) => failure = Some(format!("{}: {reason}", framed.id())),
+            match self.write_json(part, &framed, json) {
+                None => return Searched::Missing,
+                Some(Ok(())) => found = found.or_else(|| needle.find_in(part, json)),
+                Some(Err(reason)) => failure = Some(reason),
             }
         }
         Searched::Done { found, failure }
+    }
+
+    /// Replaces `json` with a key or value, or says why it cannot. `None` if its type is missing.
+    pub(super) fn write_json(
+        &self,
+        part: RecordField,
+        framed: &Framed<'_>,
+        json: &mut Vec<u8>,
+    ) -> Option<Result<(), String>> {
+        let decoder = match framed.id() {
+            TypeId::Schema(_) if !self.has_registry => Err("the console has no schema registry".into()),
+            id => self.decoder(part, id)?,
+        };
+        json.clear();
+        let written = decoder.map_err(|reason| reason.to_string()).and_then(|decoder| {
+            let written = decoder.write_json(framed, json, JSON_BYTES_MAX);
+            written.map(drop).map_err(|error| error.to_string())
+        });
+        Some(written.map_err(|reason| format!("{}: {reason}", framed.id())))
     }
 
     /// The decoded parts of a record that a search has found, even after the deadline.

@@ -1,8 +1,9 @@
 //! The request from the node that serves a page to a leader's node, and its response. Both travel
 //! as JSON, so a later build may add fields that have a default.
 
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
+use millrace_client::requests::key_search::Evidence;
 use serde::{Deserialize, Serialize};
 
 use super::{Start, merge::Rank, record::Record};
@@ -11,6 +12,10 @@ use super::{Start, merge::Rank, record::Record};
 pub const PARTITIONS_MAX: usize = 5_000;
 /// Most records in one response.
 pub(crate) const RECORDS_MAX: usize = 200;
+/// Most bytes of the text or the key of a search.
+pub(crate) const TEXT_BYTES_MAX: usize = 1_000;
+/// The feature level from which all nodes know [`Task::FindKey`], [`Task::CountKeys`] and `as_shown`.
+pub(crate) const KEYS_LEVEL: u16 = 25;
 
 /// A request for records of the partitions that one node leads.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -55,7 +60,51 @@ pub enum Task {
         text: String,
         /// The step ends once it has searched so many bytes.
         bytes_max: u64,
+        /// Whether records also match if they only look like the text on the page.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        as_shown: bool,
     },
+    /// Those from the start on that have a key.
+    FindKey {
+        /// The key, as its user has written it.
+        key: String,
+        /// The topic's partitions, as the asking node knows them.
+        partition_count: u32,
+        /// The partitions to search. Of others, only the first records are read. `None` for all.
+        only: Option<BTreeSet<u32>>,
+        /// The step ends once it has searched so many bytes.
+        bytes_max: u64,
+    },
+    /// None, but the counts of the keys from the start on.
+    CountKeys {
+        /// Bytes of records that the partitions share.
+        bytes_max: u64,
+    },
+}
+
+/// An [`Evidence`] as it travels.
+#[derive(Serialize, Deserialize, Clone, Copy, Debug)]
+pub(crate) struct KeyEvidence {
+    misplaced: [Option<(u32, i64)>; 3],
+    has_decoded_keys: bool,
+}
+
+impl From<Evidence> for KeyEvidence {
+    fn from(evidence: Evidence) -> Self {
+        Self {
+            misplaced: evidence.misplaced,
+            has_decoded_keys: evidence.has_decoded_keys,
+        }
+    }
+}
+
+impl From<KeyEvidence> for Evidence {
+    fn from(evidence: KeyEvidence) -> Self {
+        Self {
+            misplaced: evidence.misplaced,
+            has_decoded_keys: evidence.has_decoded_keys,
+        }
+    }
 }
 
 /// What a node has read.

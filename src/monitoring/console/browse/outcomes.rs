@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     decoding::{DecodedAt, Undecoded},
-    messages::{Answer, Place},
+    key_counts::KeyCounts,
+    messages::{Answer, KeyEvidence, Place},
 };
 
 /// What is known of a record that may not be committed.
@@ -112,6 +113,11 @@ pub(crate) struct MarkedAnswer {
     /// The text of the description that was asked for.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<String>,
+    /// What a search for a key has seen of other keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) evidence: Option<KeyEvidence>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key_counts: Option<KeyCounts>,
 }
 
 #[cfg(test)]

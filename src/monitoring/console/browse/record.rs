@@ -3,8 +3,9 @@
 use std::fmt::Write;
 
 use integer_encoding::VarInt;
-use memchr::memmem::Finder;
 use serde::{Deserialize, Serialize};
+
+use super::needle::Needle;
 
 /// Characters of a key or value that are shown.
 const TEXT_MAX: usize = 10_000;
@@ -12,8 +13,6 @@ const TEXT_MAX: usize = 10_000;
 const HEADERS_MAX: usize = 100;
 /// Bytes of text after which further headers are left out.
 const HEADER_TEXT_MAX: usize = 256 << 10;
-/// Bytes that an excerpt has on each side of a match.
-const CONTEXT_BYTES: usize = 60;
 
 /// A record's key, value and headers.
 #[derive(Serialize, Deserialize, Clone, PartialEq, Eq, Debug)]
@@ -115,34 +114,37 @@ pub(super) fn shown(bytes: &[u8]) -> (String, bool) {
 }
 
 #[derive(Default)]
-struct Text {
-    text: Option<String>,
-    bytes: usize,
-    format: Format,
-    is_cut: bool,
+pub(super) struct Text {
+    pub(super) text: Option<String>,
+    pub(super) bytes: usize,
+    pub(super) format: Format,
+    pub(super) is_cut: bool,
 }
 
 impl Text {
-    /// Text as it is, other bytes as hexadecimal digits; cut after [`TEXT_MAX`].
     fn of(field: Option<&[u8]>) -> Self {
-        let Some(bytes) = field else {
-            return Self::default();
-        };
+        field.map(|bytes| Self::within(bytes, TEXT_MAX)).unwrap_or_default()
+    }
+
+    /// Text as it is, other bytes as hexadecimal digits; cut after so many characters.
+    pub(super) fn within(bytes: &[u8], characters: usize) -> Self {
         let (mut text, format, is_cut) = match std::str::from_utf8(bytes) {
-            Ok(text) if text.len() <= TEXT_MAX => (text.to_owned(), Format::Text, false),
+            Ok(text) if text.len() <= characters => (text.to_owned(), Format::Text, false),
             Ok(text) => {
-                let end = text.char_indices().nth(TEXT_MAX).map_or(text.len(), |(end, _)| end);
+                let end = text.char_indices().nth(characters).map_or(text.len(), |(end, _)| end);
                 (text[..end].to_owned(), Format::Text, end < text.len())
             }
             Err(_) => {
                 let mut digits = "0x".to_owned();
-                for byte in bytes.iter().take(TEXT_MAX / 2) {
+                for byte in bytes.iter().take(characters / 2) {
                     write!(digits, "{byte:02x}").expect("a string has room");
                 }
-                (digits, Format::Hex, bytes.len() > TEXT_MAX / 2)
+                (digits, Format::Hex, bytes.len() > characters / 2)
             }
         };
         if is_cut {
+            // Doubling the capacity would exceed what is reserved for the text.
+            text.reserve_exact('…'.len_utf8());
             text.push('…');
         }
         Self {
@@ -200,33 +202,15 @@ fn header_bytes(header: &(String, Option<String>)) -> usize {
 }
 
 /// Looks for a text in the encoded key, value and headers.
-pub(super) fn find(finder: &Finder<'_>, fields: &[u8]) -> Option<Match> {
+pub(super) fn find(needle: &Needle, fields: &[u8]) -> Option<Match> {
     // Most records fail here. One that passes may have the text only across two fields.
-    finder.find(fields)?;
-    let look = |part, field: Option<&[u8]>| find_in(finder, part, field?);
+    if !needle.may_be_in(fields) {
+        return None;
+    }
+    let look = |part, field: Option<&[u8]>| needle.find_in(part, field?);
     let mut fields = Fields(fields);
     let found = look(RecordField::Key, fields.field()).or_else(|| look(RecordField::Value, fields.field()));
     found.or_else(|| (0..fields.number()?.saturating_mul(2)).find_map(|_| look(RecordField::Header, fields.field())))
-}
-
-/// Looks for a text in one field.
-pub(super) fn find_in(finder: &Finder<'_>, part: RecordField, field: &[u8]) -> Option<Match> {
-    let position = finder.find(field)?;
-    Some(Match {
-        part,
-        position,
-        excerpt: excerpt(field, position, position + finder.needle().len()),
-    })
-}
-
-fn excerpt(field: &[u8], start: usize, end: usize) -> String {
-    let begins_character = |at: &usize| field.get(*at).is_none_or(|byte| byte & 0xc0 != 0x80);
-    let from = (start.saturating_sub(CONTEXT_BYTES)..start).find(begins_character);
-    let until = (end..=field.len().min(end + CONTEXT_BYTES)).rfind(begins_character);
-    let (from, until) = (from.unwrap_or(start), until.unwrap_or(end));
-    let mark = |is_cut| if is_cut { "…" } else { "" };
-    let text = String::from_utf8_lossy(&field[from..until]);
-    format!("{}{text}{}", mark(from > 0), mark(until < field.len()))
 }
 
 #[cfg(test)]
@@ -266,7 +250,7 @@ mod tests {
     #[test]
     fn a_match_is_within_one_field() {
         let fields = encoded(b"ab", b"cd", &[(b"ef", b"gh"), (b"ij", b"kl")]);
-        let found = |text: &str| find(&Finder::new(text), &fields).map(|found| (found.part, found.position));
+        let found = |text: &str| find(&Needle::exact(text), &fields).map(|found| (found.part, found.position));
         assert_eq!(found("b"), Some((RecordField::Key, 1)));
         assert_eq!(found("cd"), Some((RecordField::Value, 0)));
         assert_eq!(found("ij"), Some((RecordField::Header, 0)));
@@ -278,7 +262,7 @@ mod tests {
     #[test]
     fn an_excerpt_has_whole_characters() {
         let value = format!("{0}-needle-{0}", "é".repeat(100));
-        let found = find(&Finder::new("needle"), &encoded(b"", value.as_bytes(), &[])).expect("it is there");
+        let found = find(&Needle::exact("needle"), &encoded(b"", value.as_bytes(), &[])).expect("it is there");
         assert_eq!(found.excerpt, format!("…{0}-needle-{0}…", "é".repeat(29)));
     }
 }

@@ -3,15 +3,17 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use memchr::memmem::Finder;
+use millrace_client::requests::key_search::KeySearch;
 use millrace_layout::{DESCRIPTION_BYTES_MAX, LayoutId};
+use millrace_values::{Framed, KeyOrValue};
 
 use super::{
     batches::{Item, Sink},
     decoding::{DecodedAt, DecodedEntry, Decoding, Searched, Undecoded},
     merge::{Direction, Merge, PAGE_BYTES, Rank},
     messages::{Place, RecordOrGap},
-    record::{self, Match},
+    needle::Needle,
+    record::{self, Match, RecordField},
 };
 
 /// Refuses the first item at or after a time, ms.
@@ -127,62 +129,51 @@ impl Sink for Newest {
     }
 }
 
-/// The records that contain a text, and the offsets that cannot be searched.
+/// What a search looks for.
+#[derive(Debug)]
+pub(crate) enum Sought {
+    Text(Box<Needle>),
+    Key(KeySearch),
+}
+
+/// The records that a search finds, and the offsets that cannot be searched.
 #[derive(Debug)]
 pub struct Matches {
-    finder: Finder<'static>,
+    pub(crate) sought: Sought,
     limit: usize,
     bytes: usize,
     /// In the order in which they were found.
     pub entries: Vec<RecordOrGap>,
     /// Records that were searched.
     pub records: u64,
+    /// It refuses records once it has searched so many.
+    pub(crate) records_max: u64,
+    decoder: SearchDecoder,
+    pub(crate) decoded: Vec<DecodedAt>,
+}
+
+/// Decodes records for a search. It stops before a record whose type is not loaded yet, or once the deadline
+/// has passed, so that the next step misses nothing.
+#[derive(Debug, Default)]
+struct SearchDecoder {
     decoding: Option<Arc<Decoding>>,
     /// The buffer for the JSON of a key or value.
     json: Vec<u8>,
-    /// Whether it has refused a record that it cannot decode now.
+    /// Each step searches at least one record, however late it is.
+    has_begun: bool,
+    /// Whether it has met a record that it cannot decode now.
     is_stopped: bool,
-    pub(crate) decoded: Vec<DecodedAt>,
-    pub(crate) undecoded: Option<Undecoded>,
+    undecoded: Option<Undecoded>,
 }
 
-impl Matches {
-    /// For up to `limit` entries, at least one.
-    #[must_use]
-    pub fn new(text: &str, limit: usize) -> Self {
-        Self {
-            finder: Finder::new(text).into_owned(),
-            limit: limit.max(1),
-            bytes: 0,
-            entries: Vec::new(),
-            records: 0,
-            decoding: None,
-            json: Vec::new(),
-            is_stopped: false,
-            decoded: Vec::new(),
-            undecoded: None,
-        }
-    }
-
-    pub(crate) fn with_decoding(self, decoding: Option<Arc<Decoding>>) -> Self {
-        Self { decoding, ..self }
-    }
-
-    /// Whether it refuses further items.
-    #[must_use]
-    pub(crate) fn is_full(&self) -> bool {
-        self.entries.len() >= self.limit || self.bytes >= PAGE_BYTES || self.is_stopped
-    }
-
-    /// Searches the JSON of a record. The search stops before a record whose type is not loaded
-    /// yet, or once the deadline has passed, so that the next step misses nothing.
-    fn find_decoded(&mut self, fields: &[u8]) -> Option<Match> {
+impl SearchDecoder {
+    /// Searches the JSON of a record.
+    fn find(&mut self, needle: &Needle, fields: &[u8]) -> Option<Match> {
         let decoding = self.decoding.as_deref()?;
         let mut parts = decoding.framed(fields).peekable();
         parts.peek()?;
-        // Each step searches at least one record.
-        let is_late = self.records > 0 && decoding.is_late();
-        let searched = (!is_late).then(|| decoding.search(parts, &self.finder, &mut self.json));
+        let is_late = self.has_begun && decoding.is_late();
+        let searched = (!is_late).then(|| decoding.search(parts, needle, &mut self.json));
         let Some(Searched::Done { found, failure }) = searched else {
             self.is_stopped = true;
             return None;
@@ -192,26 +183,96 @@ impl Matches {
         }
         found
     }
+
+    /// Whether a record has the key of a search.
+    fn has_key(&mut self, search: &mut KeySearch, place: Place, fields: &[u8]) -> bool {
+        let (Some(key), _, headers) = record::split(fields) else {
+            return false;
+        };
+        let mut is_decoded = false;
+        if let Some(decoding) = self.decoding.as_deref().filter(|_| search.wants_json())
+            && let Some(framed) = Framed::of(KeyOrValue::Key, key, headers)
+        {
+            let is_late = self.has_begun && decoding.is_late();
+            let written = (!is_late).then(|| decoding.write_json(RecordField::Key, &framed, &mut self.json));
+            match written.flatten() {
+                Some(Ok(())) => is_decoded = true,
+                Some(Err(reason)) => self.undecoded.get_or_insert(Undecoded { records: 0, reason }).records += 1,
+                None => {
+                    self.is_stopped = true;
+                    return false;
+                }
+            }
+        }
+        search.examine(
+            place.partition,
+            place.first_offset,
+            key,
+            is_decoded.then_some(&self.json[..]),
+        )
+    }
+}
+
+impl Matches {
+    /// For up to `limit` entries, at least one, that the page shows with a text.
+    #[must_use]
+    pub fn new(text: &str, limit: usize) -> Self {
+        Self::of(Sought::Text(Box::new(Needle::as_shown(text))), limit, None)
+    }
+
+    pub(crate) fn of(sought: Sought, limit: usize, decoding: Option<Arc<Decoding>>) -> Self {
+        Self {
+            sought,
+            limit: limit.max(1),
+            bytes: 0,
+            entries: Vec::new(),
+            records: 0,
+            records_max: u64::MAX,
+            decoder: SearchDecoder {
+                decoding,
+                ..SearchDecoder::default()
+            },
+            decoded: Vec::new(),
+        }
+    }
+
+    /// Whether it refuses further items, of any partition.
+    #[must_use]
+    pub(crate) fn is_full(&self) -> bool {
+        self.entries.len() >= self.limit || self.bytes >= PAGE_BYTES || self.decoder.is_stopped
+    }
+
+    pub(crate) fn take_undecoded(&mut self) -> Option<Undecoded> {
+        self.decoder.undecoded.take()
+    }
 }
 
 impl Sink for Matches {
     fn take(&mut self, item: Item) -> bool {
-        if self.is_full() {
+        if self.is_full() || self.records >= self.records_max {
             return false;
         }
         let (mut found, mut decoded) = (None, None);
         if let Ok(fields) = &item.fields {
-            let in_json = self.find_decoded(fields);
-            if self.is_stopped {
+            let mut is_in_json = false;
+            let is_match = match &mut self.sought {
+                Sought::Text(needle) => {
+                    let in_json = self.decoder.find(needle, fields);
+                    is_in_json = in_json.is_some();
+                    found = in_json.or_else(|| record::find(needle, fields));
+                    found.is_some()
+                }
+                Sought::Key(search) => self.decoder.has_key(search, item.place, fields),
+            };
+            if self.decoder.is_stopped {
                 return false;
             }
+            self.decoder.has_begun = true;
             self.records += 1;
-            let is_in_json = in_json.is_some();
-            found = in_json.or_else(|| record::find(&self.finder, fields));
-            if found.is_none() {
+            if !is_match {
                 return true;
             }
-            decoded = (self.decoding.as_deref()).and_then(|decoding| decoding.of_match(fields, is_in_json));
+            decoded = (self.decoder.decoding.as_deref()).and_then(|decoding| decoding.of_match(fields, is_in_json));
         }
         let mut entry = RecordOrGap::from(item);
         if let Ok(record) = &mut entry.content {

@@ -5,6 +5,7 @@
 
 use std::{
     cmp::Reverse,
+    collections::BTreeSet,
     ops::Range,
     rc::Rc,
     sync::Arc,
@@ -17,6 +18,7 @@ use millrace_broker::{
     router::by_shard,
     shard::view::View,
 };
+use millrace_client::requests::key_search::{KeySearch, SAMPLE_RECORDS, WantedKey};
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     metadata::{NodeId, TopicImage},
@@ -34,11 +36,13 @@ use crate::console::{
         Start,
         batches::Sink,
         decoding::{Decode, Decoding, DecodingQuestion, Missing},
+        key_counts::{COUNTER_BYTES, KeyCounter, KeyCounts},
         merge::{Direction, Merge, PAGE_BYTES},
         messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, ReadingUser, Span, Task, Walk},
+        needle::Needle,
         outcomes::{self, MarkedAnswer},
         partitions::{self, Led, Outline},
-        sinks::{Described, Matches, Newest},
+        sinks::{Described, Matches, Newest, Sought},
     },
     context::Console,
     http::reply::{Reply, RequestFailure, json},
@@ -97,8 +101,12 @@ async fn pass(
     arrived: Instant,
 ) -> Result<(Bytes, Vec<Missing>), RequestFailure> {
     let _turn = console.readers.questions.acquire(1).await;
-    // A page, and the entries that wait to be offered to it.
-    let _memory = console.reserve(2 * PAGE_BYTES as u64).await?;
+    let memory_bytes = match question.task {
+        Task::CountKeys { .. } => COUNTER_BYTES,
+        // A page, and the entries that wait to be offered to it.
+        _ => 2 * PAGE_BYTES as u64,
+    };
+    let _memory = console.reserve(memory_bytes).await?;
     let view = console.view().await?;
     let topic = view.image.topic_by_id(&Uuid::from_bytes(question.topic));
     let topic = topic.ok_or_else(|| RequestFailure::not_found("it does not know the topic yet, or any longer"))?;
@@ -128,10 +136,29 @@ async fn pass(
         (_, Task::Backward | Task::Tail) => {
             backward(&mut reading, question, page(Direction::Backward), wanted, &mut marked).await;
         }
-        (_, Task::Search { text, .. }) => {
-            let matches = Matches::new(text, question.limit).with_decoding(decoding.clone());
-            search(&mut reading, question, matches, wanted, &mut marked).await;
+        (_, Task::Search { text, as_shown, .. }) => {
+            let needle = if *as_shown {
+                Needle::as_shown(text)
+            } else {
+                Needle::exact(text)
+            };
+            let matches = Matches::of(Sought::Text(Box::new(needle)), question.limit, decoding.clone());
+            search(&mut reading, question, matches, None, wanted, &mut marked).await;
         }
+        (
+            _,
+            Task::FindKey {
+                key,
+                partition_count,
+                only,
+                ..
+            },
+        ) => {
+            let sought = Sought::Key(KeySearch::new(WantedKey::new(key), None, *partition_count));
+            let matches = Matches::of(sought, question.limit, decoding.clone());
+            search(&mut reading, question, matches, only.as_ref(), wanted, &mut marked).await;
+        }
+        (_, Task::CountKeys { bytes_max }) => count_keys(&mut reading, question, *bytes_max, wanted, &mut marked).await,
     }
     marked.answer.bytes = reading.bytes;
     marked.uncommitted = Some(outcomes::marks(&marked.answer, &reading.uncommitted));
@@ -313,10 +340,12 @@ async fn read_back(
     (offsets.end, Ok(()))
 }
 
+/// Of the partitions that are not among `only`, it searches the first records.
 async fn search(
     reading: &mut Reading<'_>,
     question: &Question,
     mut matches: Matches,
+    only: Option<&BTreeSet<u32>>,
     mut wanted: Vec<Wanted>,
     marked: &mut MarkedAnswer,
 ) {
@@ -330,7 +359,15 @@ async fn search(
             Start::Last(_) | Start::Time(_) => 0,
         }
     });
+    if let Sought::Key(search) = &matches.sought {
+        let likely = search.likely();
+        wanted.sort_by_key(|wanted| !likely.contains(&wanted.led.key.partition));
+    }
     for wanted in wanted {
+        matches.records_max = match only.is_none_or(|only| only.contains(&wanted.led.key.partition)) {
+            true => u64::MAX,
+            false => matches.records + SAMPLE_RECORDS as u64,
+        };
         let (walk, outcome);
         (matches, walk, outcome) = read_on(reading, question, &wanted, matches).await;
         if matches.is_full() {
@@ -345,9 +382,38 @@ async fn search(
         });
         note(answer, wanted.span(walk), outcome);
     }
+    marked.undecoded = matches.take_undecoded();
     answer.entries = matches.entries;
     answer.records = matches.records;
-    (marked.decoded, marked.undecoded) = (matches.decoded, matches.undecoded);
+    marked.decoded = matches.decoded;
+    if let Sought::Key(search) = matches.sought {
+        marked.evidence = Some(search.evidence().into());
+    }
+}
+
+/// Each partition gets the part of `bytes_max` that it has of the offsets.
+async fn count_keys(
+    reading: &mut Reading<'_>,
+    question: &Question,
+    bytes_max: u64,
+    mut wanted: Vec<Wanted>,
+    marked: &mut MarkedAnswer,
+) {
+    let offsets = |wanted: &Wanted| match wanted.start {
+        Start::Last(count) => count.unsigned_abs(),
+        Start::Offset(_) | Start::Time(_) => 0,
+    };
+    let all_offsets = wanted.iter().map(offsets).fold(0, u64::saturating_add);
+    // If the time runs out, the smallest are left out.
+    wanted.sort_by_key(|wanted| Reverse(offsets(wanted)));
+    let mut counts = KeyCounts::default();
+    for wanted in wanted {
+        let counter = KeyCounter::new((bytes_max / all_offsets.max(1)).saturating_mul(offsets(&wanted)));
+        let (counter, walk, outcome) = read_on(reading, question, &wanted, counter).await;
+        note(&mut marked.answer, wanted.span(walk), outcome);
+        counts.add(counter.into_counts());
+    }
+    marked.key_counts = Some(counts);
 }
 
 fn note(answer: &mut Answer, span: Span, outcome: Result<(), Halt>) {

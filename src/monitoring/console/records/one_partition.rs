@@ -103,7 +103,7 @@ pub(in crate::console) async fn read(console: &Rc<Console>, viewer: &Viewer, que
         problems,
         memory: _memory,
         ..
-    } = selection.ask(&cursor, |_| (Task::Forward, RECORDS_MAX)).await;
+    } = selection.ask(cursor.starts(), |_| (Task::Forward, RECORDS_MAX)).await;
     let answer = answers.pop().unwrap_or_default();
     let problem = problems.into_sentences().pop().map(|problem| problem.message);
     let walked = answer.spans.first().and_then(|span| Some((span.bounds, span.walk?)));

@@ -78,11 +78,13 @@ pub(in crate::console) async fn browse(console: &Rc<Console>, viewer: &Viewer, m
         problems,
         memory: _memory,
         ..
-    } = selection.ask(&cursor, |_| (task.clone(), selection.limit)).await;
+    } = selection
+        .ask(cursor.starts(), |_| (task.clone(), selection.limit))
+        .await;
 
     let direction = match task {
         Task::Backward | Task::Tail => Direction::Backward,
-        Task::Forward | Task::Search { .. } => Direction::Forward,
+        Task::Forward | Task::Search { .. } | Task::FindKey { .. } | Task::CountKeys { .. } => Direction::Forward,
     };
     let (mut merge, mut spans) = (Merge::new(direction, selection.limit), Vec::new());
     for answer in answers {
@@ -107,7 +109,9 @@ pub(in crate::console) async fn browse(console: &Rc<Console>, viewer: &Viewer, m
     for (span, walk) in spans.iter().filter_map(|span| Some((span, span.walk?))) {
         let end = span.bounds.end(selection.is_committed);
         let offsets = match task {
-            Task::Forward | Task::Search { .. } => walk.start..walk.reached,
+            Task::Forward | Task::Search { .. } | Task::FindKey { .. } | Task::CountKeys { .. } => {
+                walk.start..walk.reached
+            }
             Task::Backward => walk.reached..walk.start,
             Task::Tail => {
                 skipped = skipped.saturating_add(walk.reached.saturating_sub(walk.start));

@@ -108,8 +108,12 @@ impl<'a> Reading<'a> {
         let failed = |error| RequestFailure::unavailable(format!("no thread to read records can be started: {error}"));
         let worker = readers.worker().map_err(failed)?;
         let (pace, time, bytes_max) = match question.task {
-            Task::Search { bytes_max, .. } => (&readers.searches, STEP_TIME, bytes_max),
-            Task::Forward | Task::Backward | Task::Tail => (&readers.pages, PAGE_TIME, u64::MAX),
+            Task::Search { bytes_max, .. } | Task::FindKey { bytes_max, .. } => {
+                (&readers.searches, STEP_TIME, bytes_max)
+            }
+            Task::Forward | Task::Backward | Task::Tail | Task::CountKeys { .. } => {
+                (&readers.pages, PAGE_TIME, u64::MAX)
+            }
         };
         Ok(Self {
             console,

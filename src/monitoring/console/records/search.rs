@@ -1,20 +1,27 @@
-//! `/console/search`: one step of a search for a text. Its cursor carries the totals.
+//! `/console/search`: one step of a search for a text or a whole key. Its cursor carries the totals.
 
 use std::{
-    collections::HashSet,
+    collections::{BTreeSet, HashSet},
     rc::Rc,
     time::{Duration, Instant},
 };
 
 use indicatif::{HumanBytes, HumanCount};
+use millrace_client::requests::key_search::KeyHash;
 use serde::Serialize;
 
 use super::{
+    key_steps::KeySteps,
     selection::{Answers, Asked, Origin, Selection, one_of},
     shown::{Problem, Shown},
 };
 use crate::console::{
-    browse::{Start, cursor::SearchProgress, decoding::Undecoded, messages::Task},
+    browse::{
+        Start,
+        cursor::SearchProgress,
+        decoding::Undecoded,
+        messages::{TEXT_BYTES_MAX, Task},
+    },
     context::Console,
     http::{
         query::Query,
@@ -23,8 +30,6 @@ use crate::console::{
     viewer::Viewer,
 };
 
-/// Bytes of the text.
-const TEXT_BYTES_MAX: usize = 1_000;
 /// Bytes that one node searches in a step: half a second at its pace.
 const STEP_BYTES: u64 = 32 << 20;
 /// Bytes after which a search stops until the viewer continues it.
@@ -43,6 +48,9 @@ struct SearchPage {
     progress: Totals,
     state: SearchState,
     message: Option<String>,
+    /// The partitions to which a partitioner has narrowed a search for a key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    only_partitions: Option<BTreeSet<u32>>,
     cursor: String,
 }
 
@@ -90,12 +98,40 @@ fn origin(query: &mut Query) -> Result<Origin, RequestFailure> {
     Ok(one_of("from, offset, time, last and cursor", given)?.unwrap_or_else(oldest))
 }
 
+/// What a query looks for.
+enum Wanted {
+    Text { text: String, as_shown: bool },
+    Key { key: String, partitioner: Option<KeyHash> },
+}
+
+fn wanted(query: &mut Query, asked: &Asked) -> Result<Wanted, RequestFailure> {
+    let text = query.text("text");
+    let as_shown = query.parsed("as_shown")?;
+    let key = query.text("key");
+    let partitioner = query.text("partitioner").map(|name| name.parse()).transpose();
+    let partitioner = partitioner.map_err(|error| RequestFailure::bad_request(format!("for partitioner, {error}")))?;
+    let refusal = match (text, key) {
+        (Some(_), Some(_)) => "give only one of text and key".to_owned(),
+        (_, None) if partitioner.is_some() => "partitioner needs key".to_owned(),
+        (Some(text), None) if (1..=TEXT_BYTES_MAX).contains(&text.len()) => {
+            let as_shown = as_shown.unwrap_or(false);
+            return Ok(Wanted::Text { text, as_shown });
+        }
+        (_, None) => format!("text must have 1 to {TEXT_BYTES_MAX} bytes, or give key"),
+        (None, Some(_)) if as_shown.is_some() => "as_shown needs text".to_owned(),
+        (None, Some(_)) if partitioner.is_some() && asked.partitions.is_some() => {
+            "choose either partitions or a partitioner".to_owned()
+        }
+        (None, Some(key)) if key.len() <= TEXT_BYTES_MAX => return Ok(Wanted::Key { key, partitioner }),
+        (None, Some(_)) => format!("key must have at most {TEXT_BYTES_MAX} bytes: use millrace consume --key"),
+    };
+    Err(RequestFailure::bad_request(refusal))
+}
+
 pub(in crate::console) async fn search(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
     let asked = Asked::read(&mut query)?;
-    let origin = origin(&mut query)?;
-    let text = (query.text("text")).filter(|text| (1..=TEXT_BYTES_MAX).contains(&text.len()));
-    let text =
-        text.ok_or_else(|| RequestFailure::bad_request(format!("text must have 1 to {TEXT_BYTES_MAX} bytes")))?;
+    let mut origin = origin(&mut query)?;
+    let wanted = wanted(&mut query, &asked)?;
     let bound = query.parsed("max_bytes")?.unwrap_or(SEARCH_BYTES);
     if !(1..=SEARCH_BYTES).contains(&bound) {
         return Err(RequestFailure::bad_request(format!(
@@ -104,13 +140,34 @@ pub(in crate::console) async fn search(console: &Rc<Console>, viewer: &Viewer, m
     }
     query.finish()?;
     let selection = Selection::new(console, viewer, &asked).await?;
+    let mut steps = match &wanted {
+        Wanted::Key { key, partitioner } => Some(KeySteps::resume(key, *partitioner, &selection, &mut origin)?),
+        Wanted::Text { .. } => None,
+    };
     let mut cursor = selection.cursor(&origin)?;
+    let only_before = steps.as_ref().and_then(|steps| steps.search.only());
+    // A partition that the search leaves out gets a position when its first records have been read.
+    let starts = (cursor.starts())
+        .filter(|(partition, _)| covers(only_before.as_ref(), *partition) || !cursor.is_set(*partition));
 
     let (began, bytes_left) = (Instant::now(), bound.saturating_sub(cursor.progress.spent_bytes));
     let share = |nodes: usize| {
         let bytes_max = STEP_BYTES.min(bytes_left.div_ceil(nodes as u64));
+        let task = match wanted {
+            Wanted::Text { text, as_shown } => Task::Search {
+                text,
+                bytes_max,
+                as_shown: as_shown && selection.has_keys_level(),
+            },
+            Wanted::Key { key, .. } => Task::FindKey {
+                key,
+                partition_count: selection.partition_count(),
+                only: only_before.clone(),
+                bytes_max,
+            },
+        };
         // Rounded up: a node that may return no match could not search at all.
-        (Task::Search { text, bytes_max }, selection.limit.div_ceil(nodes))
+        (task, selection.limit.div_ceil(nodes))
     };
     let Answers {
         answers,
@@ -118,8 +175,14 @@ pub(in crate::console) async fn search(console: &Rc<Console>, viewer: &Viewer, m
         decoded,
         undecoded,
         problems,
+        evidence,
         memory: _memory,
-    } = selection.ask(&cursor, share).await;
+        ..
+    } = selection.ask(starts, share).await;
+    if let Some(steps) = &mut steps {
+        evidence.into_iter().for_each(|seen| steps.search.add_evidence(seen));
+    }
+    let only = steps.as_ref().and_then(|steps| steps.search.only());
     let problems = problems.into_sentences();
     let stuck: HashSet<u32> = problems
         .iter()
@@ -127,20 +190,26 @@ pub(in crate::console) async fn search(console: &Rc<Console>, viewer: &Viewer, m
         .copied()
         .collect();
 
-    let (mut entries, mut offsets_left, mut can_go_on) = (Vec::new(), 0_u64, false);
+    let (mut entries, mut offsets_left) = (Vec::new(), 0_u64);
+    // If this step has refuted the partitioner, the next one asks for all partitions.
+    let mut can_go_on = only != only_before;
     let mut deleted = Vec::new();
     for answer in answers {
         let mut offsets = 0_u64;
         for span in &answer.spans {
             let reached = span.walk.map_or(span.bounds.log_start, |walk| walk.reached);
-            if let Some(walk) = span.walk {
+            let left = span.bounds.end(selection.is_committed).abs_diff(reached);
+            let is_covered = covers(only.as_ref(), span.partition);
+            let walk = (span.walk).filter(|walk| is_covered || left == 0 || walk.reached > walk.start);
+            if let Some(walk) = walk {
                 deleted.extend((cursor.deleted(span.partition, walk.start)).map(|offsets| (span.partition, offsets)));
                 cursor.set(span.partition, reached);
                 offsets = offsets.saturating_add(reached.abs_diff(walk.start));
             }
-            let left = span.bounds.end(selection.is_committed).abs_diff(reached);
-            offsets_left = offsets_left.saturating_add(left);
-            can_go_on |= left > 0 && !stuck.contains(&span.partition);
+            if is_covered {
+                offsets_left = offsets_left.saturating_add(left);
+            }
+            can_go_on |= left > 0 && (is_covered || walk.is_none()) && !stuck.contains(&span.partition);
         }
         cursor.progress.add(SearchProgress {
             bytes: answer.bytes,
@@ -189,15 +258,26 @@ pub(in crate::console) async fn search(console: &Rc<Console>, viewer: &Viewer, m
         offsets_done: progress.offsets,
         offsets_left,
     };
+    let mut message = message(state, &totals, stuck.len() as u64);
+    if let Some((message, steps)) = message.as_mut().zip(steps.as_ref()) {
+        let is_whole = state == SearchState::Done && totals.unreadable_batches == 0;
+        *message = format!("{message} {}", steps.coverage(asked.partitions.is_some(), is_whole));
+    }
     json(&SearchPage {
         shown,
         problems,
         undecoded,
-        message: message(state, &totals, stuck.len() as u64),
+        message,
+        only_partitions: only,
         progress: totals,
         state,
-        cursor: cursor.encode(),
+        cursor: cursor.encode() + &steps.map(|steps| steps.cursor_suffix()).unwrap_or_default(),
     })
+}
+
+/// Whether a partition is searched to its end.
+fn covers(only: Option<&BTreeSet<u32>>, partition: u32) -> bool {
+    only.is_none_or(|only| only.contains(&partition))
 }
 
 /// What a search that has stopped says.

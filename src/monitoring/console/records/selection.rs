@@ -8,7 +8,7 @@ use millrace_broker::{
     replication::calls::{self, Channel},
     shard::view::View,
 };
-use millrace_client::consumer::Isolation;
+use millrace_client::{consumer::Isolation, requests::key_search::Evidence};
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     metadata::{NodeId, PartitionImage, TopicImage},
@@ -25,7 +25,8 @@ use crate::console::{
         Start,
         cursor::Cursor,
         decoding::{Decode, DecodingQuestion, Undecoded},
-        messages::{Answer, PARTITIONS_MAX, Question, RECORDS_MAX, ReadingUser, Task},
+        key_counts::KeyCounts,
+        messages::{Answer, KEYS_LEVEL, PARTITIONS_MAX, Question, RECORDS_MAX, ReadingUser, Task},
         outcomes::{CommitState, MarkedAnswer},
     },
     context::Console,
@@ -53,6 +54,18 @@ pub(super) struct Asked {
 impl Asked {
     /// Takes `topic`, `partition`, `isolation` and `limit` out of a query.
     pub(super) fn read(query: &mut Query) -> Result<Self, RequestFailure> {
+        let asked = Self::read_partitions(query)?;
+        let limit = query.parsed("limit")?.unwrap_or(RECORDS_DEFAULT);
+        if !(1..=RECORDS_MAX).contains(&limit) {
+            return Err(RequestFailure::bad_request(format!(
+                "limit must be from 1 to {RECORDS_MAX}"
+            )));
+        }
+        Ok(Self { limit, ..asked })
+    }
+
+    /// The same without `limit`.
+    pub(super) fn read_partitions(query: &mut Query) -> Result<Self, RequestFailure> {
         let topic = query.required("topic")?;
         let partitions = query.text("partition").map(|text| {
             let (first, last) = text.split_once('-').unwrap_or((&text, &text));
@@ -65,17 +78,11 @@ impl Asked {
         });
         let isolation = query.text("isolation").map(|text| text.parse()).transpose();
         let isolation = isolation.map_err(|error| RequestFailure::bad_request(format!("for isolation, {error}")))?;
-        let limit = query.parsed("limit")?.unwrap_or(RECORDS_DEFAULT);
-        if !(1..=RECORDS_MAX).contains(&limit) {
-            return Err(RequestFailure::bad_request(format!(
-                "limit must be from 1 to {RECORDS_MAX}"
-            )));
-        }
         Ok(Self {
             topic,
             partitions: partitions.transpose()?,
             isolation: isolation.unwrap_or_default(),
-            limit,
+            limit: RECORDS_DEFAULT,
             decodes: true,
         })
     }
@@ -109,6 +116,8 @@ pub(super) struct Answers {
     pub(super) decoded: DecodedRecords,
     pub(super) undecoded: Option<Undecoded>,
     pub(super) problems: Problems,
+    pub(super) evidence: Vec<Evidence>,
+    pub(super) key_counts: KeyCounts,
     /// The memory of the responses.
     pub(super) memory: Vec<Permit>,
 }
@@ -165,6 +174,25 @@ impl<'a> Selection<'a> {
         })
     }
 
+    /// Those of the whole topic.
+    pub(super) fn partition_count(&self) -> u32 {
+        self.topic.partitions.len() as u32
+    }
+
+    pub(super) fn has_keys_level(&self) -> bool {
+        self.view.image.feature_level >= KEYS_LEVEL
+    }
+
+    /// Fails while a leader may not know the questions about keys.
+    pub(super) fn require_keys_level(&self) -> Result<(), RequestFailure> {
+        match self.has_keys_level() {
+            true => Ok(()),
+            false => Err(RequestFailure::bad_request(format!(
+                "this needs feature level {KEYS_LEVEL}: upgrade all nodes, and run millrace cluster upgrade"
+            ))),
+        }
+    }
+
     pub(super) fn cursor(&self, origin: &Origin) -> Result<Cursor, RequestFailure> {
         let (topic, first, count) = (self.topic.id, self.partitions.start as u32, self.partitions.len());
         match origin {
@@ -175,10 +203,14 @@ impl<'a> Selection<'a> {
 
     /// Asks the nodes that lead the partitions, all at once. `task` gets their number, and returns
     /// what each is to do and how many entries it may return.
-    pub(super) async fn ask(&self, cursor: &Cursor, task: impl FnOnce(usize) -> (Task, usize)) -> Answers {
+    pub(super) async fn ask(
+        &self,
+        starts: impl Iterator<Item = (u32, Start)>,
+        task: impl FnOnce(usize) -> (Task, usize),
+    ) -> Answers {
         let mut all = Answers::default();
         let mut by_leader = BTreeMap::<NodeId, Vec<_>>::new();
-        for (partition, start) in cursor.starts() {
+        for (partition, start) in starts {
             let image = &self.topic.partitions[partition as usize];
             match image.leader {
                 Some(leader) => by_leader.entry(leader).or_default().push((partition, start)),
@@ -199,6 +231,8 @@ impl<'a> Selection<'a> {
                         uncommitted,
                         decoded,
                         undecoded,
+                        evidence,
+                        key_counts,
                         ..
                     },
                     memory,
@@ -221,6 +255,10 @@ impl<'a> Selection<'a> {
                     }
                     for (partition, reason) in answer.problems.drain(..) {
                         all.problems.note(partition, reason);
+                    }
+                    all.evidence.extend(evidence.map(Evidence::from));
+                    if let Some(counts) = key_counts {
+                        all.key_counts.add(counts);
                     }
                     all.answers.push(answer);
                     all.memory.push(memory);

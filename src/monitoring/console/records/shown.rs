@@ -106,6 +106,13 @@ impl Problems {
         self.0.entry((false, reason)).or_default().push(partition);
     }
 
+    /// Adds those of other partitions.
+    pub(super) fn add(&mut self, other: Self) {
+        for (cause, partitions) in other.0 {
+            self.0.entry(cause).or_default().extend(partitions);
+        }
+    }
+
     pub(super) fn into_sentences(self) -> Vec<Problem> {
         let sentence = |((has_leader, reason), mut partitions): ((bool, String), Vec<u32>)| {
             partitions.sort_unstable();

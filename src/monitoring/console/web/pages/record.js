@@ -37,6 +37,7 @@ import { badge, name, soft } from '../ui/widgets.js'
  * @property {number} headers_left_out
  * @property {{ in: string, excerpt: string }} [match]
  */
+/** @typedef {Pick<KafkaRecord, 'key' | 'key_bytes' | 'key_format' | 'key_cut'>} StoredKey */
 /**
  * @typedef {object} Display
  * @property {string} topic
@@ -49,6 +50,48 @@ import { badge, name, soft } from '../ui/widgets.js'
 const PREVIEW_CHARACTERS = 300
 /** @type {Record<string, string>} */
 const FORMATS = { avro: 'Avro', protobuf: 'Protobuf', json: 'JSON Schema' }
+/** The first byte of a key that is taken for an integer is below that of a tab, with which text may begin. */
+const INTEGER = /^0x0[0-8](?:[0-9a-f]{6}|[0-9a-f]{14})$/
+/** The most that the broker takes as the key of a search. */
+const KEY_BYTES_MAX = 1000
+
+/**
+ * A key that is not text for people, as `0x` and hexadecimal digits.
+ * @param {StoredKey} stored
+ */
+function binaryKey({ key, key_format, key_cut }) {
+  if (key === null || key_cut || key_format === 'hex') return key_format === 'hex' ? key : null
+  if (!key.includes('\0') && !(key < '\t' && key)) return null
+  return `0x${Array.from(new TextEncoder().encode(key), byte => byte.toString(16).padStart(2, '0')).join('')}`
+}
+
+/**
+ * A key without a schema. 4 or 8 bytes are shown as the integer that Java's serializers write so.
+ * @param {StoredKey} stored
+ */
+export function shownKey(stored) {
+  const binary = binaryKey(stored)
+  return binary && INTEGER.test(binary) ? String(BigInt(binary)) : binary ?? stored.key
+}
+
+/**
+ * Tells an integer from the text with the same digits.
+ * @param {StoredKey} stored
+ */
+export function keyNote(stored) {
+  return INTEGER.test(binaryKey(stored) ?? '') && soft(` int${8 * stored.key_bytes}`)
+}
+
+/**
+ * The address of the search for a key; null if it is null or too long.
+ * @param {string} topic
+ * @param {StoredKey} stored
+ */
+export function keyAddress(topic, stored) {
+  const key = binaryKey(stored) ?? (stored.key === '' ? '0x' : stored.key)
+  if (key === null || stored.key_cut || new TextEncoder().encode(key).length > KEY_BYTES_MAX) return null
+  return href('topic/records', { name: topic, search: key, match: 'key' })
+}
 
 /**
  * @param {string} text
@@ -56,7 +99,12 @@ const FORMATS = { avro: 'Avro', protobuf: 'Protobuf', json: 'JSON Schema' }
  */
 function marked(text, search) {
   if (!search) return multiline(text)
-  return text.split(search).map((part, index) => [index > 0 && h('mark', {}, multiline(search)), multiline(part)])
+  // The broker finds a piece of JSON whatever its white space.
+  const isSpacedJson = /[:,{}[\]]/.test(search) && /\s/.test(search) && !text.includes(search)
+  const characters = [...isSpacedJson ? search.replace(/\s/g, '') : search]
+  const pattern = characters.map(one => one.replace(/[$()*+.?[\\\]^{|}]/, '\\$&')).join(isSpacedJson ? '\\s*' : '')
+  return text.split(new RegExp(`(${pattern})`))
+    .map((part, index) => index % 2 ? h('mark', {}, multiline(part)) : multiline(part))
 }
 
 /**
@@ -83,12 +131,14 @@ function typeOf({ format = '', type, version, schema_id }) {
 function field(record, part, search) {
   const decoded = record[`${part}_decoded`]
   const json = decoded?.text
-  const text = json ?? record[part]
+  const text = json ?? (part === 'key' ? shownKey(record) : record.value)
   const title = part === 'key' ? 'Key' : 'Value'
   const failure = decoded?.error && h('dd', { class: 'undecoded soft' }, 'Not decoded: ', name(decoded.error), '.')
   if (!text) return [h('dt', {}, title), failure, h('dd', { class: 'data' }, preview(text, null))]
   const tokens = jsonTokens(text)
-  const stored = tokens ? 'JSON' : record[`${part}_format`] === 'hex' ? 'binary, in hexadecimal' : 'text'
+  const binary = part === 'key' ? binaryKey(record) : record.value_format === 'hex' && text
+  const notText = binary === text ? 'binary, in hexadecimal' : `the big-endian integer ${binary}`
+  const stored = tokens ? 'JSON' : binary ? notText : 'text'
   const format = decoded && json ? typeOf(decoded) : stored
   const isCut = json ? decoded?.cut : record[`${part}_cut`]
   const cut = isCut && '. Only its start is shown; millrace consume prints all of it.'
@@ -139,13 +189,15 @@ export function recordItem(record, { topic, search, isOpen, toggle }) {
   }
   const headerCount = record.headers.length + record.headers_left_out
   const own = href('topic/records', { name: topic, partition, from: 'offset', at: offset })
+  const decodedKey = record.key_decoded?.text
+  const sameKey = isOpen && keyAddress(topic, record)
   return h('li', { class: 'record', 'data-key': `${partition} ${offset}` },
     h('div', { class: 'record-line', onclick },
       h('button', { type: 'button', 'aria-expanded': String(isOpen), 'aria-label': `Record ${partition}:${offset}` }),
       cell('Partition', String(partition)),
       cell('Offset', String(offset)),
       cell('Time', dateTime(record.timestamp)),
-      cell('Key', preview(record.key_decoded?.text ?? record.key, search), 'data'),
+      cell('Key', [preview(decodedKey ?? shownKey(record), search), !decodedKey && keyNote(record)], 'data'),
       cell('Value', preview(record.value_decoded?.text ?? record.value, search), 'data'),
       outcome(record),
       record.value_decoded?.error && badge('not decoded', 'warning'),
@@ -154,5 +206,7 @@ export function recordItem(record, { topic, search, isOpen, toggle }) {
       soft(`In the ${match.in}: `), h('bdi', { class: 'data' }, marked(match.excerpt, search))),
     isOpen && h('div', { class: 'record-body' },
       h('dl', {}, field(record, 'key', search), field(record, 'value', search), headers(record, search)),
-      h('a', { href: own }, 'Read the partition from here')))
+      h('p', { class: 'toolbar' },
+        h('a', { href: own }, 'Read the partition from here'),
+        sameKey && h('a', { href: sameKey }, 'Find this key'))))
 }
