@@ -68,8 +68,8 @@ use self::{
 /// The thread shares a core with those that wait for the disk, and a page takes it tens of
 /// milliseconds. At this nice value it still has a third of a busy core for health checks.
 const NICE: i32 = 3;
-/// The paths that ignore the ACLs of single topics and groups.
-const METRICS: [&str; 3] = ["/metrics", "/metrics/partitions", "/delays"];
+/// What the paths of the console's JSON begin with.
+const CONSOLE: &str = "/console/";
 
 /// A socket for HTTP that is not served yet.
 pub struct Bound {
@@ -169,7 +169,7 @@ impl Routes for Pages {
             return refused;
         }
         let has_login = sender.access.password().is_some();
-        if has_login || (self.follows_clients && METRICS.contains(&head.uri.path())) {
+        if self.needs_cluster_right(head.uri.path(), has_login) {
             match self.describes_cluster(&sender.access) {
                 Ok(true) => {}
                 Ok(false) => {
@@ -194,6 +194,17 @@ impl Routes for Pages {
 }
 
 impl Pages {
+    /// Whether a path is only for those who may describe the cluster. The console's routes check their viewer's rights
+    /// themselves. All other paths ignore the ACLs of single topics and groups.
+    fn needs_cluster_right(&self, path: &str, has_login: bool) -> bool {
+        match path {
+            // It responds while the first shard hangs, and then has no ACLs to check.
+            "/console/state" => has_login,
+            _ if path.starts_with(CONSOLE) || console::files::find(path).is_some() => false,
+            _ => has_login || self.follows_clients,
+        }
+    }
+
     fn describes_cluster(&self, access: &Access) -> Result<bool, GateRefusal> {
         let rules = &self.monitor.clients.authorizer;
         if !rules.is_on {
@@ -241,7 +252,7 @@ impl Pages {
                 let _turn = self.console.scraping.acquire(1).await;
                 text(StatusCode::OK, delays(&self.monitor.reports().await))
             }
-            _ if path.starts_with("/console/") => {
+            _ if path.starts_with(CONSOLE) => {
                 // A certificate alone may be less than a listener asks for, so its owner is anonymous here.
                 let user = sender.access.password().map(|password| password.user().to_owned());
                 let visitor = Visitor {

@@ -23,6 +23,8 @@ pub(super) struct Layout<'a> {
     pub replicas: usize,
     pub offline: usize,
     pub under_replicated: usize,
+    /// Partitions with a leader that refuse `acks=all`.
+    pub under_min_isr: usize,
 }
 
 impl<'a> Layout<'a> {
@@ -35,7 +37,13 @@ impl<'a> Layout<'a> {
             replicas: replica_counts.max().unwrap_or(0),
             offline: counts.offline,
             under_replicated: counts.under_replicated,
+            under_min_isr: counts.under_min_isr,
         }
+    }
+
+    /// Whether a partition is offline, or lacks a replica.
+    pub(super) fn is_affected(&self) -> bool {
+        self.offline > 0 || self.under_replicated > 0
     }
 }
 

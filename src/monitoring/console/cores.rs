@@ -208,6 +208,7 @@ struct ClusterCores<'a> {
 pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
     let chosen = query.parsed("node")?.map(NodeId);
     query.finish()?;
+    viewer.require_nodes()?;
     if let Some(NodeId(unknown)) = chosen.filter(|node| viewer.view.image.broker(*node).is_none()) {
         return Err(RequestFailure::not_found(format!("the cluster has no node {unknown}")));
     }

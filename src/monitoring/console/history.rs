@@ -179,6 +179,7 @@ struct NodeSeries {
 
 pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Query) -> Reply {
     query.finish()?;
+    viewer.require_nodes()?;
     let ask = async || {
         console
             .ask_all(&viewer.view, Channel::ConsoleState, &Question::History)

@@ -7,7 +7,10 @@ use futures_lite::future;
 use millrace_broker::{
     host::clock::now_ms,
     kafka::{linux_calls::call_node, service::Service},
-    replication::calls::{Channel, TIMEOUT},
+    replication::{
+        calls::{Channel, TIMEOUT},
+        node_calls::NodeCallError,
+    },
     shard::view::View,
 };
 use millrace_cluster::metadata::NodeId;
@@ -36,13 +39,38 @@ pub(super) struct Unanswered {
     pub node: i32,
     /// A sentence that names the node.
     pub reason: String,
+    /// Why the node cannot be reached. It has the node's address for peers, which is not for every viewer.
+    #[serde(skip)]
+    cause: Option<String>,
 }
 
 impl Unanswered {
     /// `predicate` continues a sentence that begins with "node N".
     pub(super) fn new(node: NodeId, predicate: impl Display) -> Self {
         let reason = format!("node {} {predicate}", node.0);
-        Self { node: node.0, reason }
+        Self {
+            node: node.0,
+            reason,
+            cause: None,
+        }
+    }
+
+    fn of_call(node: NodeId, error: NodeCallError) -> Self {
+        match error {
+            NodeCallError::Unreachable { reason } => Self {
+                cause: Some(reason),
+                ..Self::new(node, "cannot be reached")
+            },
+            other => Self::new(node, other),
+        }
+    }
+
+    /// The reason with its cause, for a viewer who [sees the nodes](super::viewer::Viewer::sees_nodes).
+    pub(super) fn in_full(&self) -> String {
+        match &self.cause {
+            Some(cause) => format!("{}: {cause}", self.reason),
+            None => self.reason.clone(),
+        }
     }
 
     fn failed(node: NodeId, reason: impl Display) -> Self {
@@ -170,7 +198,7 @@ impl Console {
         let call = move |service: Rc<Service>| async move { call_node(&service, kind, node, request).await };
         let response = self.monitor.ask(call).await;
         let response = response.map_err(|reason| Unanswered::new(node, format!("cannot be asked: {reason}")))?;
-        match Response::decode(response.map_err(|error| Unanswered::new(node, error))?) {
+        match Response::decode(response.map_err(|error| Unanswered::of_call(node, error))?) {
             Some(Response::Part { id, length, part }) => Ok((id, length, part)),
             Some(Response::Failed(reason)) => Err(Unanswered::failed(node, reason)),
             None => Err(Unanswered::new(node, NOT_UNDERSTOOD)),

@@ -1,4 +1,7 @@
 //! `/console/overview`: the nodes, the racks, what is wrong, and the totals of the cluster.
+//!
+//! A viewer who does not [see the nodes](Viewer::sees_nodes) gets their ids, racks and states, and otherwise only what
+//! concerns the topics and groups that the viewer may describe.
 
 use std::{collections::BTreeMap, rc::Rc};
 
@@ -7,7 +10,7 @@ use millrace_broker::{
     host::io_driver,
     kafka::{
         common::{
-            health::{ClusterFacts, NodeNotices, OfflineParts, ShardHealth, visible_jobs},
+            health::{ClusterFacts, ClusterProblem, NodeNotices, OfflineParts, ShardHealth, visible_jobs},
             set_aside::Listed,
             survival,
         },
@@ -15,6 +18,7 @@ use millrace_broker::{
     },
     replication::calls::Channel,
     share::partitions::jobs::TopicJobs,
+    tiering::reads::HIDDEN_PROBLEM,
 };
 use millrace_cluster::{
     controller::slow_disks,
@@ -29,7 +33,7 @@ use super::{
     context::Console,
     http::{
         query::Query,
-        reply::{Reply, json},
+        reply::{Reply, RequestFailure, json},
     },
     load::{self, CoreLoad},
     nodes::{Gathered, Unanswered},
@@ -114,14 +118,14 @@ struct Overview<'a> {
     /// Sentences; none if the cluster is healthy.
     problems: Vec<String>,
     set_aside: Vec<SetAsideRow<'a>>,
-    survives: Survival,
+    survives: Option<Survives>,
     /// `survives` in one sentence.
-    survival_summary: &'static str,
+    survival_summary: Option<&'static str>,
     #[serde(flatten)]
     census: &'a Census,
     /// Of all replicas.
     bytes: u64,
-    connections: usize,
+    connections: Option<usize>,
     #[serde(flatten)]
     traffic: Traffic,
     produce: Option<Latency>,
@@ -134,6 +138,15 @@ struct Overview<'a> {
 struct Identity<'a> {
     principal: &'a str,
     is_restricted: bool,
+    sees_nodes: bool,
+}
+
+#[derive(Serialize)]
+struct Survives {
+    #[serde(flatten)]
+    survival: Survival,
+    /// Obstacles that are left out because they name a topic which the viewer may not describe.
+    hidden_obstacles: usize,
 }
 
 #[derive(Serialize)]
@@ -163,9 +176,9 @@ struct Rack<'a> {
 struct NodeRow<'a> {
     id: i32,
     rack: Option<&'a str>,
-    address: String,
+    address: Option<String>,
     state: &'static str,
-    is_voter: bool,
+    is_voter: Option<bool>,
     leads: usize,
     replicas: usize,
     version: Option<&'a str>,
@@ -179,27 +192,28 @@ struct NodeRow<'a> {
 }
 
 fn node<'a>(viewer: &Viewer, broker: &'a Broker, census: &Census, summary: Option<&'a NodeSummary>) -> NodeRow<'a> {
-    let (id, load) = (
-        broker.registration.node,
-        summary.and_then(|summary| summary.load.as_ref()),
-    );
+    let id = broker.registration.node;
+    let sees_nodes = viewer.sees_nodes();
+    let details = summary.filter(|_| sees_nodes);
+    let load = details.and_then(|summary| summary.load.as_ref());
     NodeRow {
         id: id.0,
         rack: broker.registration.rack.as_deref(),
-        address: client_address(broker),
+        // The viewer's clients may be told those of another listener.
+        address: sees_nodes.then(|| client_address(broker)),
         state: match summary {
             _ if broker.fenced => "down",
             Some(_) => "up",
             None => "unanswered",
         },
-        is_voter: viewer.view.image.member(id).is_some_and(|member| member.voter),
+        is_voter: sees_nodes.then(|| viewer.view.image.member(id).is_some_and(|member| member.voter)),
         leads: census.leads(id),
         replicas: census.replicas(id),
-        version: summary.map(|summary| summary.process.version.as_str()),
-        uptime_s: summary.map(|summary| summary.process.uptime_s),
-        cores: summary.map(|summary| summary.cores),
+        version: details.map(|summary| summary.process.version.as_str()),
+        uptime_s: details.map(|summary| summary.process.uptime_s),
+        cores: details.map(|summary| summary.cores),
         busy: load.map(CoreLoad::busy),
-        connections: summary.map(|summary| summary.process.connections),
+        connections: details.map(|summary| summary.process.connections),
         bytes: summary.map(|summary| summary.bytes),
         traffic: Traffic::of(load),
     }
@@ -231,6 +245,47 @@ pub(super) async fn jobs_of(console: &Rc<Console>, viewer: &Viewer, group: &str)
     visible_jobs(reports.filter(|jobs| jobs.group == group), viewer)
 }
 
+/// Whether a problem is also for a viewer who does not see the nodes. One that is not listed here is not.
+fn concerns_users(problem: &ClusterProblem) -> bool {
+    use ClusterProblem as P;
+    match problem {
+        P::Down { .. } | P::Silent { .. } | P::Fenced { .. } | P::NoQuorum => true,
+        // These are only of the viewer's topics and groups.
+        P::DamagedReplicas { .. } | P::FailingUploads { .. } | P::Jobs { .. } => true,
+        P::Offline { .. } | P::UnderMinIsr { .. } | P::UnderReplicated { .. } => true,
+        P::Store { cause, .. } => *cause == HIDDEN_PROBLEM,
+        _ => false,
+    }
+}
+
+async fn survives(
+    console: &Console,
+    viewer: &Viewer,
+    summaries: &BTreeMap<NodeId, &NodeSummary>,
+) -> Result<Option<Survives>, RequestFailure> {
+    if !viewer.sees_nodes() {
+        return Ok(None);
+    }
+    let voters = console
+        .monitor
+        .ask(|service| async move { survival::voters(&service.node) });
+    let condition = |(node, summary): (&NodeId, &&NodeSummary)| {
+        let condition = Condition {
+            is_disk_full: summary.notices.is_disk_full,
+            ..Condition::default()
+        };
+        (*node, Some(condition))
+    };
+    let conditions = summaries.iter().map(condition).collect();
+    let mut survival = Survival::of(&viewer.view.image, &voters.await?, &conditions);
+    let listed = survival.obstacles.len();
+    survival::hide_topics(&mut survival, viewer);
+    Ok(Some(Survives {
+        hidden_obstacles: listed - survival.obstacles.len(),
+        survival,
+    }))
+}
+
 pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Query) -> Reply {
     query.finish()?;
     let view = &viewer.view;
@@ -254,14 +309,16 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
         )
     };
     let nodes: Vec<NodeRow> = view.image.brokers().map(row).collect();
-    let load = CoreLoad::sum(summaries.values().filter_map(|summary| summary.load.as_ref()));
+    let sees_nodes = viewer.sees_nodes();
+    let load = CoreLoad::sum(summaries.values().filter_map(|summary| summary.load.as_ref())).filter(|_| sees_nodes);
     let unanswered = gathered.gaps();
     let fenced = view.image.brokers().filter(|broker| broker.fenced);
     let fenced = Vec::from_iter(fenced.map(|broker| broker.registration.node));
     let silent = unanswered.iter().filter(|gap| !fenced.contains(&NodeId(gap.node)));
+    let silent = Vec::from_iter(silent.map(|gap| if sees_nodes { gap.in_full() } else { gap.reason.clone() }));
     let facts = ClusterFacts {
         has_quorum: quorum_leader.is_some(),
-        silent: silent.map(|gap| gap.reason.as_str()).collect(),
+        silent: silent.iter().map(String::as_str).collect(),
         unchecked: Vec::new(),
         fenced,
         slow_disks: slow_disks::brokers(&view.image).into_iter().collect(),
@@ -272,19 +329,10 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
         .collect(),
         jobs: visible_jobs(summaries.values().flat_map(|summary| &summary.notices.jobs), viewer),
     };
-    let voters = console
-        .monitor
-        .ask(|service| async move { survival::voters(&service.node) });
-    let condition = |(node, summary): (&NodeId, &&NodeSummary)| {
-        let condition = Condition {
-            is_disk_full: summary.notices.is_disk_full,
-            ..Condition::default()
-        };
-        (*node, Some(condition))
-    };
-    let conditions = summaries.iter().map(condition).collect();
-    let mut survives = Survival::of(&view.image, &voters.await?, &conditions);
-    survival::hide_topics(&mut survives, viewer);
+    let mut problems = facts.problems();
+    problems.retain(|problem| sees_nodes || concerns_users(problem));
+    let survives = survives(console, viewer, &summaries).await?;
+    let connections = nodes.iter().filter_map(|node| node.connections);
     let set_aside = summaries.iter().flat_map(|(node, summary)| {
         let entries = summary.notices.set_aside_entries.iter();
         let visible = entries.filter(|entry| entry.is_visible(viewer));
@@ -298,21 +346,19 @@ pub(super) async fn of_cluster(console: &Rc<Console>, viewer: &Viewer, query: Qu
         me: view.me.0,
         version: env!("CARGO_PKG_VERSION"),
         feature_level: view.image.feature_level,
-        quorum_leader: quorum_leader.map(|node| node.0),
+        quorum_leader: quorum_leader.filter(|_| sees_nodes).map(|node| node.0),
         viewer: Identity {
             principal: &principal,
             is_restricted: viewer.is_restricted(),
+            sees_nodes,
         },
-        problems: facts.problems().iter().map(ToString::to_string).collect(),
+        problems: problems.iter().map(ToString::to_string).collect(),
         set_aside: set_aside.collect(),
-        survival_summary: survives.summary(),
+        survival_summary: survives.as_ref().map(|survives| survives.survival.summary()),
         survives,
         census: &census,
         bytes: nodes.iter().filter_map(|node| node.bytes).fold(0, u64::saturating_add),
-        connections: nodes
-            .iter()
-            .filter_map(|node| node.connections)
-            .fold(0, usize::saturating_add),
+        connections: sees_nodes.then(|| connections.fold(0, usize::saturating_add)),
         traffic: Traffic::of(load.as_ref()),
         produce: load.as_ref().and_then(|load| load.produce.latency()),
         fetch: load.as_ref().and_then(|load| load.fetch.latency()),

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use millrace_cluster::access::acl::{Acl, CLUSTER, Operation, ResourceType};
+use millrace_cluster::access::acl::{ANYONE, Acl, CLUSTER, Operation, ResourceType};
 use serde::Serialize;
 
 use super::{
@@ -89,7 +89,8 @@ pub(super) fn users(console: &Rc<Console>, viewer: &Viewer, query: Query) -> Rep
     }))
 }
 
-pub(super) fn acls(console: &Rc<Console>, viewer: &Viewer, query: Query) -> Reply {
+pub(super) fn acls(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
+    let principal = query.text("user").map(|user| format!("User:{user}"));
     let list = admit(viewer, query, ACL_COLUMNS)?;
     let is_enforced = console.monitor.clients.authorizer.is_on;
     let acls = viewer.view.image.acls().iter().filter(|_| is_enforced);
@@ -98,7 +99,10 @@ pub(super) fn acls(console: &Rc<Console>, viewer: &Viewer, query: Query) -> Repl
             .iter()
             .any(|text| list.matches(text))
     };
-    let mut acls: Vec<&Acl> = acls.collect();
+    let applies = |acl: &&Acl| {
+        (principal.as_ref()).is_none_or(|principal| acl.principal == *principal || acl.principal == ANYONE)
+    };
+    let mut acls: Vec<&Acl> = acls.filter(applies).collect();
     acls.sort_by_key(|acl| &acl.principal);
     let page = list.page(acls, keep, acl_key).map(|acl| AclRow {
         principal: &acl.principal,

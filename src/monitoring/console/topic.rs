@@ -145,6 +145,8 @@ struct PartitionRow<'a> {
     leader_epoch: i32,
     in_sync: usize,
     is_under_replicated: bool,
+    /// Whether it has a leader, and refuses `acks=all`.
+    is_under_min_isr: bool,
     #[serde(flatten)]
     offsets: Offsets,
     #[serde(flatten)]
@@ -174,14 +176,15 @@ impl<'a> PartitionRow<'a> {
             .leader
             .and_then(|leader| states.get(&(leader, partition)).copied());
         let of_leader = state.and_then(|state| state.leader);
+        let health = PartitionHealth::of(&viewer.view.image, (topic, partition, image));
         Self {
             image,
             partition,
             leader: (viewer.view.image.serving_leader((topic, partition, image))).map(|node| node.0),
             leader_epoch: image.leader_epoch.0,
             in_sync: image.isr.len(),
-            is_under_replicated: PartitionHealth::of(&viewer.view.image, (topic, partition, image))
-                .is_under_replicated(),
+            is_under_replicated: health.is_under_replicated(),
+            is_under_min_isr: health.is_under_min_isr(min_insync(&viewer.view.image, topic, image)),
             offsets: of_leader.map(|(offsets, _)| offsets).unwrap_or_default(),
             volume: Volume::of(of_leader.map(|(_, sums)| sums)),
             tier: state.and_then(|state| state.tier.as_deref()).map(|tier| Tier {
@@ -218,6 +221,7 @@ impl<'a> PartitionRow<'a> {
         list.matches(&self.partition.to_string())
             || self.leader.is_none() && list.matches("offline")
             || self.is_under_replicated && list.matches("under-replicated")
+            || self.is_under_min_isr && list.matches("refuses writes")
             || self.tier.is_some_and(|tier| tier.upload_problem.is_some()) && list.matches("problem")
     }
 

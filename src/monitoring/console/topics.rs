@@ -30,6 +30,7 @@ const COLUMNS: &[&str] = &[
     "replicas",
     "offline",
     "under_replicated",
+    "under_min_isr",
     "records",
     "bytes",
     "bytes_in",
@@ -176,6 +177,7 @@ impl<'a> Row<'a> {
             "replicas" => self.layout.replicas.into(),
             "offline" => self.layout.offline.into(),
             "under_replicated" => self.layout.under_replicated.into(),
+            "under_min_isr" => self.layout.under_min_isr.into(),
             _ => self.volume.key(column),
         }
     }
@@ -201,6 +203,8 @@ pub(super) async fn own_sums(console: &Console, view: &View) -> Reply {
 struct Topics<'a> {
     at_ms: i64,
     unanswered: Vec<Unanswered>,
+    /// Whether ACLs may hide topics from the viewer.
+    is_restricted: bool,
     #[serde(flatten)]
     page: Page<Row<'a>>,
 }
@@ -208,6 +212,7 @@ struct Topics<'a> {
 pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
     let list = List::read(&mut query, COLUMNS)?;
     let with_internal = query.parsed("internal")?.unwrap_or(true);
+    let only_affected = query.parsed("affected")?.unwrap_or(false);
     query.finish()?;
     let ask = async || {
         console
@@ -223,10 +228,15 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
         let sums = (gathered.answers.iter()).filter_map(|(_, answer)| answer.found.get(&topic.id.as_u128()));
         Row::of(viewer, topic, sums.copied())
     });
-    let keep = |row: &Row| (with_internal || !row.is_internal) && list.matches(row.layout.name);
+    let keep = |row: &Row| {
+        (with_internal || !row.is_internal)
+            && (!only_affected || row.layout.is_affected())
+            && list.matches(row.layout.name)
+    };
     json(&Topics {
         at_ms: gathered.at_ms,
         unanswered: gathered.gaps(),
+        is_restricted: viewer.is_restricted(),
         page: list.page(rows.collect(), keep, |row, column| row.key(column)),
     })
 }

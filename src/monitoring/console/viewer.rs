@@ -3,6 +3,9 @@
 //! Invariant: the console names only the topics and groups that ACLs let the viewer list, and counts
 //! no others. A viewer without a password is `User:ANONYMOUS`, and sees those names even where clients
 //! must log in, as in the metrics. A node's rates and latencies include all traffic.
+//!
+//! Any user can log in, so each route checks what it shows. The node that serves the page does that: a node of the
+//! release before answers for any visitor as if that one might describe the cluster.
 
 use std::{net::IpAddr, sync::Arc};
 
@@ -16,7 +19,7 @@ use millrace_broker::{
     tiering::reads::HIDDEN_PROBLEM,
 };
 use millrace_cluster::{
-    access::acl::{Operation, ResourceType},
+    access::acl::{CLUSTER, Operation, ResourceType},
     metadata::{NodeId, TopicImage},
 };
 use millrace_engine::PartitionKey;
@@ -124,6 +127,20 @@ impl Viewer {
                 "clients must log in to see this, and so must you: set admin.security.protocol=SASL_SSL",
             )),
             false => Ok(()),
+        }
+    }
+
+    /// Whether the viewer may see how the nodes are doing: their load, addresses, limits and faults, and the quorum.
+    /// Who reaches a port without logins is trusted with that.
+    pub(super) fn sees_nodes(&self) -> bool {
+        self.user.is_none() || self.describes_cluster()
+    }
+
+    /// Fails unless the viewer [sees the nodes](Self::sees_nodes).
+    pub(super) fn require_nodes(&self) -> Result<(), RequestFailure> {
+        match self.user {
+            Some(_) => self.require(Operation::Describe, ResourceType::Cluster, CLUSTER),
+            None => Ok(()),
         }
     }
 

@@ -1,6 +1,7 @@
 """Headless Chromium for the tests of the console's pages."""
 
 import contextlib
+import os
 import shutil
 
 import pytest
@@ -14,6 +15,7 @@ QUIET = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-backgro
          "--disable-component-update", "--disable-sync"]
 DESKTOP, PHONE = {"width": 1280, "height": 800}, {"width": 375, "height": 740}
 TIMEOUT_MS = 60_000
+SCREENSHOTS = os.environ.get("MILLRACE_TEST_SCREENSHOTS")
 LAYOUT_FAULTS = (SOURCES / "layout_faults.js").read_text()
 
 expect.set_options(timeout=TIMEOUT_MS)
@@ -49,6 +51,16 @@ class Tab:
         # The page hears of a new address in a task of its own.
         self.page.evaluate("new Promise(done => setTimeout(done))")
         expect(self.page.locator("main:not([aria-busy]) h1")).to_be_visible()
+
+    def look(self, name):
+        """Checks the page's layout in each size and colour scheme, and saves it if MILLRACE_TEST_SCREENSHOTS is set."""
+        for size, viewport in {"phone": PHONE, "desktop": DESKTOP}.items():
+            self.page.set_viewport_size(viewport)
+            for scheme in ["dark", "light"]:
+                self.page.emulate_media(color_scheme=scheme)
+                assert self.page.evaluate(LAYOUT_FAULTS) == [], (name, size, scheme)
+                if SCREENSHOTS:
+                    self.page.screenshot(path=f"{SCREENSHOTS}/{name}-{size}-{scheme}.png", full_page=True)
 
     def column(self, title, section=None):
         """The cells of a table's column."""

@@ -273,7 +273,7 @@ def test_users_are_shown_to_those_who_may_describe_the_cluster(make_broker, cert
                    super_users="User:admin", admin_listen=f"127.0.0.1:{port}", admin_security_protocol="SASL_SSL")
     as_admin = command_config(tmp_path, client(broker, certificates, **ADMIN))
     run(broker, "user", "add", "alice", *as_admin, input="a\n")
-    assert get_by_tls(certificates, port, "/console/users", "alice:a")[0] == 401
+    assert get_by_tls(certificates, port, "/console/users", "alice:a")[0] == 403
     run(broker, "acl", "add", "--user", "alice", "--cluster", "--operation", "describe", *as_admin)
     status, text = get_by_tls(certificates, port, "/console/users", "alice:a")
     assert status == 200, text

@@ -4,13 +4,12 @@ With MILLRACE_TEST_SCREENSHOTS=FOLDER, every page is saved there in each size an
 
 import contextlib
 import json
-import os
 import re
 import types
 import urllib.parse
 
 import pytest
-from browser import DESKTOP, LAYOUT_FAULTS, PHONE, Tab, chromium, needs_chromium
+from browser import Tab, chromium, needs_chromium
 from commands import run
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import NewTopic
@@ -19,7 +18,6 @@ from playwright.sync_api import expect
 
 pytestmark = needs_chromium
 
-SCREENSHOTS = os.environ.get("MILLRACE_TEST_SCREENSHOTS")
 ORDERS, LOGS = 360, 52
 # 2026-01-31 09:00:00 in the browser's zone. Order N is N seconds later, in partition N % 3.
 FIRST_MS = 1_769_817_600_000
@@ -149,13 +147,7 @@ def test_every_page_is_readable_in_each_size_and_colour_scheme(tab):
         # Users and ACLs are known to every node, and node 2 knows its own cores.
         is_affected = name not in ["node", "users", "acls"]
         expect(page.locator("#notices")).to_have_text(re.compile("^Node 3 is down" if is_affected else "^$"))
-        for size, viewport in {"phone": PHONE, "desktop": DESKTOP}.items():
-            page.set_viewport_size(viewport)
-            for scheme in ["dark", "light"]:
-                page.emulate_media(color_scheme=scheme)
-                assert page.evaluate(LAYOUT_FAULTS) == [], (name, size, scheme)
-                if SCREENSHOTS:
-                    page.screenshot(path=f"{SCREENSHOTS}/{name}-{size}-{scheme}.png", full_page=True)
+        tab.look(name)
 
 
 def test_the_overview_names_the_node_that_is_down(site):

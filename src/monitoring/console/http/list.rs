@@ -13,7 +13,7 @@ const LIMIT_MAX: usize = 1_000;
 /// The part of a list that a viewer asks for.
 #[derive(Debug)]
 pub(in crate::console) struct List {
-    /// In lower case.
+    /// In lower case, and without the spaces that pasting leaves around it.
     pub filter: String,
     /// The column to sort by.
     pub sort: &'static str,
@@ -88,7 +88,7 @@ impl<T> Page<T> {
 impl List {
     /// Takes a list's parameters from a query. The first of `columns` is the default for `sort`.
     pub(in crate::console) fn read(query: &mut Query, columns: &[&'static str]) -> Result<Self, RequestFailure> {
-        let filter = query.text("filter").unwrap_or_default().to_lowercase();
+        let filter = query.text("filter").unwrap_or_default().trim().to_lowercase();
         let sort = match query.text("sort").unwrap_or_default().as_str() {
             "" => columns[0],
             wanted => *columns.iter().find(|column| **column == wanted).ok_or_else(|| {
@@ -175,6 +175,7 @@ mod tests {
         assert_eq!(names("order=desc"), "adCb");
         assert_eq!(names("order=desc&offset=1&limit=2"), "dC");
         assert_eq!(names("filter=c"), "C");
+        assert_eq!(names("filter=+c%09&limit=1+"), "C");
         assert_eq!(names("offset=18446744073709551615"), "");
     }
 }

@@ -50,7 +50,8 @@ impl Query {
 
     pub(in crate::console) fn parsed<T: FromStr>(&mut self, name: &'static str) -> Result<Option<T>, RequestFailure> {
         let parse = |text: String| {
-            (text.parse()).map_err(|_| RequestFailure::bad_request(format!("{text:?} is not a valid value for {name}")))
+            (text.trim().parse())
+                .map_err(|_| RequestFailure::bad_request(format!("{text:?} is not a valid value for {name}")))
         };
         self.text(name).map(parse).transpose()
     }

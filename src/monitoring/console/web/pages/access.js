@@ -5,7 +5,7 @@ import { get } from '../ui/api.js'
 import { h } from '../ui/dom.js'
 import { number } from '../ui/format.js'
 import { list, listParameters } from '../ui/table.js'
-import { badge, code, heading, name, panel, soft } from '../ui/widgets.js'
+import { badge, code, heading, hint, name, panel, soft } from '../ui/widgets.js'
 
 /** @import { Page } from '../console.js' */
 /** @import { Column } from '../ui/table.js' */
@@ -29,7 +29,7 @@ const USER_COLUMNS = [
     cell: user => user.mechanisms.map(mechanism =>
       h('div', {}, mechanism.name, soft(` ${number(mechanism.iterations)} iterations`))),
   },
-  { title: 'ACLs', cell: user => h('a', { href: href('acls', { filter: `User:${user.name}` }) }, 'Show') },
+  { title: 'ACLs', cell: user => h('a', { href: href('acls', { user: user.name }) }, 'Show') },
 ]
 
 /** @type {Column<Acl>[]} */
@@ -66,15 +66,27 @@ export async function usersPage(query, signal) {
   return { title: 'Users', content: [heading('Users'), panel(users)], responses: [response] }
 }
 
+/**
+ * @param {boolean} isEnforced
+ * @param {string | null} user
+ */
+function noAcls(isEnforced, user) {
+  if (!isEnforced) {
+    return ['ACLs are off, so every client may do everything. Set ', code('authorizer.class.name'), ' to turn them on.']
+  }
+  return [`There are no ACLs${user === null ? '' : ' for this user'}. Add one with `, code('millrace acl add'), '.']
+}
+
 /** @type {Page} */
 export async function aclsPage(query, signal) {
-  const response = await get('acls', listParameters(query), signal)
+  const user = query.get('user')
+  const response = await get('acls', { ...listParameters(query), user }, signal)
   const acls = list({
     query, response, noun: 'ACL', filter: 'principal, resource or host', defaultSort: 'principal',
     columns: ACL_COLUMNS, key: acl => JSON.stringify(acl),
-    none: response.is_enforced
-      ? ['There are no ACLs. Add one with ', code('millrace acl add'), '.']
-      : ['ACLs are off, so every client may do everything. Set ', code('authorizer.class.name'), ' to turn them on.'],
+    none: noAcls(response.is_enforced, user),
   })
-  return { title: 'ACLs', content: [heading('ACLs'), panel(acls)], responses: [response] }
+  const scope = user !== null && hint('These are the ACLs of ', name(user), ', and those for every user. ',
+    h('a', { href: href('acls') }, 'Show all ACLs'))
+  return { title: 'ACLs', content: [heading('ACLs'), scope, panel(acls)], responses: [response] }
 }

@@ -3,7 +3,7 @@
 import { get } from '../ui/api.js'
 import { duration, number, UNKNOWN } from '../ui/format.js'
 import { list, listParameters, table } from '../ui/table.js'
-import { badge, code, empty, heading, name, notice, panel, section, topicLink } from '../ui/widgets.js'
+import { badge, code, empty, heading, name, notice, panel, section, topicLink, withCode } from '../ui/widgets.js'
 
 /** @import { Page } from '../console.js' */
 /** @import { Column } from '../ui/table.js' */
@@ -58,8 +58,9 @@ export async function mirrorsPage(query, signal) {
   const none = ['There are no mirrors. Copy the topics of another cluster with ', code('millrace mirror create'), '.']
   const content = [
     heading('Mirrors'),
-    mirrors.flatMap(mirror => mirror.problems.map(problem => notice('bad', name(mirror.name), ': ', name(problem)))),
-    mirrors.flatMap(mirror => mirror.missing.map(text => notice('warning', name(mirror.name), ': ', name(text)))),
+    mirrors.flatMap(mirror => mirror.problems.map(problem =>
+      notice('bad', name(mirror.name), ': ', withCode(problem)))),
+    mirrors.flatMap(mirror => mirror.missing.map(text => notice('warning', name(mirror.name), ': ', withCode(text)))),
     panel(mirrors.length ? table(MIRROR_COLUMNS, mirrors, mirror => mirror.name) : empty(none)),
     mirrors.length > 0 && section('Topics', list({
       query, response, noun: 'topic', filter: 'topic or mirror', columns: TOPIC_COLUMNS, key: topic => topic.name,

@@ -49,7 +49,7 @@ function versionChoice(label, parameter, versions, chosen) {
   const texts = Object.fromEntries(versions.map(version => [version, `Version ${version}`]))
   const onchange = (/** @type {{ target: HTMLSelectElement }} */ { target }) =>
     go(changed({ since: null, [parameter]: target.value }))
-  return h('label', { 'data-key': `${parameter} ${chosen}` },
+  return h('label', { 'data-key': parameter },
     soft(`${label} `), h('select', { name: parameter, onchange }, options(texts, String(chosen))))
 }
 
@@ -84,7 +84,8 @@ export async function subjectPage(query, signal) {
       ['Schema id', plain(id), `of version ${version}`],
     ]),
     section('Schema',
-      h('div', { class: 'toolbar' },
+      // The frame resets forms, so that they follow the back button.
+      h('form', { class: 'toolbar' },
         versionChoice('Show', 'version', subject.versions, version),
         subject.versions.length > 1 && versionChoice('Compare with', 'since', subject.versions, since ?? version)),
       since != null && since !== version &&

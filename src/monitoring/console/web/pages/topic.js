@@ -3,11 +3,11 @@
 import { href } from '../ui/address.js'
 import { get } from '../ui/api.js'
 import { h } from '../ui/dom.js'
-import { atLeast, byteRate, bytes, duration, number, plain, sentence } from '../ui/format.js'
+import { atLeast, byteRate, bytes, count, duration, number, plain, sentence } from '../ui/format.js'
 import { collect, recordsChart, throughputChart } from '../ui/history.js'
 import { list, listParameters, table } from '../ui/table.js'
 import {
-  badge, charts, code, empty, figures, heading, hint, name, nodeLink, notice, panel, soft, tabs,
+  badge, charts, code, empty, figures, heading, hint, name, nodeLink, notice, panel, soft, tabs, withCode,
 } from '../ui/widgets.js'
 import { clientList, getClients } from './clients.js'
 import { getGroups, groupList } from './groups.js'
@@ -32,6 +32,7 @@ import { uploadLag } from './topics.js'
  * @typedef {object} Partition
  * @property {number} partition
  * @property {Value} leader
+ * @property {boolean} is_under_min_isr
  * @property {Value} log_start
  * @property {Value} high_watermark
  * @property {Value} bytes
@@ -87,12 +88,17 @@ function uploadProblems(partitions) {
     .map(row => notice('bad', `Partition ${row.partition}: `, name(row.upload_problem)))
 }
 
-/**
- * Text with `code spans` as in Markdown.
- * @param {string} text
- */
-function withCode(text) {
-  return text.split('`').map((part, index) => index % 2 ? code(part) : part)
+/** @param {{ under_min_isr: number, min_isr: number }} topic */
+function refusedWrites({ under_min_isr, min_isr }) {
+  return under_min_isr > 0 && notice('bad',
+    'Writes with ', code('acks=all'), ` are refused in ${count(under_min_isr, 'partition')}, because fewer than `,
+    `${min_isr} replicas are in sync. Start the missing nodes, or lower `, code('min.insync.replicas'), '.')
+}
+
+/** @param {Partition} partition */
+function leader({ leader, is_under_min_isr }) {
+  if (leader == null) return badge('none', 'bad')
+  return [nodeLink(leader), is_under_min_isr && [' ', badge('refuses writes', 'bad')]]
 }
 
 /** @param {Replica} replica */
@@ -120,7 +126,7 @@ function partitionColumns(topic) {
       title: 'Replicas', sort: 'in_sync', kind: 'wide',
       cell: row => h('span', { class: 'badges' }, row.replicas.map(replicaBadge)),
     },
-    { title: 'Leader', sort: 'leader', cell: row => row.leader == null ? badge('none', 'bad') : nodeLink(row.leader) },
+    { title: 'Leader', sort: 'leader', cell: leader },
     { title: 'Start offset', sort: 'log_start', kind: 'number', cell: row => plain(row.log_start) },
     { title: 'End offset', sort: 'high_watermark', kind: 'number', cell: row => plain(row.high_watermark) },
     { title: 'Size', sort: 'bytes', kind: 'number', cell: row => bytes(row.bytes) },
@@ -154,6 +160,7 @@ function view(topic, tab, content, ...responses) {
     content: [
       heading(name(topic.name), topic.is_internal && badge('internal'),
         topic.offline > 0 && badge(`${number(topic.offline)} offline`, 'bad'),
+        topic.under_min_isr > 0 && badge(`${number(topic.under_min_isr)} refusing writes`, 'bad'),
         topic.under_replicated > 0 && badge(`${number(topic.under_replicated)} under-replicated`, 'warning'),
         Boolean(topic.upload_problems) && badge(`${number(topic.upload_problems)} failing to upload`, 'bad')),
       tabs('Topic', links),
@@ -175,6 +182,7 @@ export async function topicPage(query, signal) {
     ['Upload lag', duration(topic.upload_lag_ms), `${bytes(topic.pending_bytes)} pending`],
   ]
   return view(topic, 'topic', [
+    refusedWrites(topic),
     uploadProblems(topic.rows),
     figures([
       ['Partitions', number(topic.partitions)],
@@ -211,7 +219,10 @@ export async function topicClientsPage(query, signal) {
 /** @type {Page} */
 export async function topicGroupsPage(query, signal) {
   const [topic, groups] = await Promise.all([getTopic(query, signal), getGroups(query, signal, query.get('name'))])
-  const none = ['No group reads this topic. Start one with ', code(`millrace consume ${topic.name} --group NAME`), '.']
+  const none = [
+    'No group that you may see reads this topic. Start one with ',
+    code(`millrace consume ${topic.name} --group NAME`), '.',
+  ]
   return view(topic, 'topic/groups', groupList(query, groups, none), groups)
 }
 

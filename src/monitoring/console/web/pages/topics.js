@@ -18,6 +18,7 @@ import { alarming, badge, code, heading, panel, topicLink } from '../ui/widgets.
  * @property {number} replicas
  * @property {number} offline
  * @property {number} under_replicated
+ * @property {number} under_min_isr
  * @property {Value} records
  * @property {Value} bytes
  * @property {boolean} is_partial Whether some leaders are missing from the sums.
@@ -30,7 +31,7 @@ import { alarming, badge, code, heading, panel, topicLink } from '../ui/widgets.
 
 /** @type {Column<Topic>[]} */
 const COLUMNS = [
-  { title: 'Topic', sort: 'name', cell: row => [topicLink(row.name), row.is_internal && [' ', badge('internal')]] },
+  { title: 'Topic', sort: 'name', cell: nameAndBadges },
   { title: 'Partitions', sort: 'partitions', kind: 'number', cell: row => number(row.partitions) },
   { title: 'Replicas', sort: 'replicas', kind: 'number', cell: row => number(row.replicas) },
   { title: 'Offline', sort: 'offline', kind: 'number', cell: row => alarming(row.offline) },
@@ -59,21 +60,44 @@ export function uploadLag({ upload_lag_ms, upload_problems }) {
 }
 
 /** @param {Topic} topic */
+function nameAndBadges({ name, is_internal, under_min_isr }) {
+  return [
+    topicLink(name),
+    is_internal && [' ', badge('internal')],
+    under_min_isr > 0 && [' ', badge('refuses writes', 'bad')],
+  ]
+}
+
+/**
+ * What stands in for the topics if there are none.
+ * @param {boolean} isRestricted Whether ACLs may hide some.
+ */
+export function noTopics(isRestricted) {
+  if (!isRestricted) return ['There are no topics. Create one with ', code('millrace topic create NAME'), '.']
+  return [
+    'There are no topics that you may see. An ACL must allow you to describe or read one: see ',
+    code('millrace acl add --help'), '.',
+  ]
+}
+
+/** @param {Topic} topic */
 function recordsLink({ name, records, is_partial }) {
   return h('a', { href: href('topic/records', { name }), title: 'Show the records' }, atLeast(records, is_partial))
 }
 
 /** @type {Page} */
 export async function topicsPage(query, signal) {
-  const response = await get('topics', { ...listParameters(query), internal: query.get('internal') }, signal)
+  const chosen = { internal: query.get('internal'), affected: query.get('affected') }
+  const response = await get('topics', { ...listParameters(query), ...chosen }, signal)
   const hasUploads = response.rows.some((/** @type {Topic} */ row) => row.remote_bytes != null)
   const columns = hasUploads ? [...COLUMNS, ...TIER_COLUMNS] : COLUMNS
   const topics = list({
     query, response, noun: 'topic', filter: 'name', columns, key: row => row.name, defaultSort: 'name',
     choices: [
       { parameter: 'internal', label: 'Internal topics', texts: { '': 'All topics', false: 'No internal topics' } },
+      { parameter: 'affected', label: 'Health', texts: { '': 'Any health', true: 'Offline or under-replicated' } },
     ],
-    none: ['There are no topics. Create one with ', code('millrace topic create NAME'), '.'],
+    none: noTopics(response.is_restricted),
   })
   return { title: 'Topics', content: [heading('Topics'), panel(topics)], responses: [response] }
 }

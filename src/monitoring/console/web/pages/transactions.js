@@ -47,7 +47,9 @@ export async function transactionsPage(query, signal) {
       query, response, noun: 'transactional id', filter: 'id', columns: COLUMNS, key: row => row.id,
       defaultSort: 'started',
       choices: [choiceOf('state', STATES)],
-      none: ['There are no transactions. A producer appears here if it has a ', code('transactional.id'), '.'],
+      none: [
+        'There are no transactions that you may see. A producer appears here if it has a ', code('transactional.id'), '.',
+      ],
     })),
   ]
   return { title: 'Transactions', content, responses: [response] }

@@ -1,7 +1,7 @@
 // Says what a page lacks because a part of the cluster did not answer.
 
 import { sentence } from './format.js'
-import { notice } from './widgets.js'
+import { notice, withCode } from './widgets.js'
 
 /** @typedef {{ unanswered?: { node: number, reason: string }[], warnings?: string[] }} Gaps */
 
@@ -15,6 +15,6 @@ export function gapNotices(responses) {
   return [
     [...reasons].map(([node, reason]) =>
       notice('warning', sentence(reason), ` This page lacks what only node ${node} knows.`)),
-    [...warnings].map(warning => notice('warning', sentence(warning))),
+    [...warnings].map(warning => notice('warning', withCode(sentence(warning)))),
   ]
 }

@@ -155,8 +155,11 @@ export function pager(query, total, parameter = 'page') {
   const page = pageNumber(query, parameter)
   const last = Math.max(1, Math.ceil(total / PAGE_ROWS))
   if (page === 1 && last === 1) return null
-  const link = (/** @type {string} */ text, /** @type {number} */ to) =>
-    h('a', { class: 'button', href: to !== page && changed({ [parameter]: to > 1 ? to : null }), onclick: toTop }, text)
+  // A link to the current page keeps its address, because it would lose the focus with it.
+  const link = (/** @type {string} */ text, /** @type {number} */ to) => h('a', {
+    class: 'button', href: changed({ [parameter]: to > 1 ? to : null }), 'aria-disabled': to === page && 'true',
+    onclick: toTop,
+  }, text)
   const range = `${number((page - 1) * PAGE_ROWS + 1)} to ${number(Math.min(page * PAGE_ROWS, total))} of `
   return h('nav', { class: 'pager', 'aria-label': 'Pages' },
     h('span', { class: 'soft' }, page > last ? `The list ends on page ${number(last)}.` : range + number(total)),
@@ -166,8 +169,9 @@ export function pager(query, total, parameter = 'page') {
 
 /**
  * The next page of a list is read from its first row.
- * @param {{ target: HTMLAnchorElement }} event
+ * @param {Event & { target: HTMLAnchorElement }} event
  */
-function toTop({ target }) {
-  if (target.href) target.closest('section')?.scrollIntoView()
+function toTop(event) {
+  if (event.target.ariaDisabled) event.preventDefault()
+  else event.target.closest('section')?.scrollIntoView()
 }

@@ -27,6 +27,14 @@ export function code(text) {
   return h('code', {}, text)
 }
 
+/**
+ * Text with `code spans` as in Markdown. A backtick without a partner stays.
+ * @param {string} text
+ */
+export function withCode(text) {
+  return text.split(/`([^`]+)`/).map((part, index) => index % 2 ? code(part) : part)
+}
+
 /** @param {string} topic */
 export function topicLink(topic) {
   return h('a', { href: href('topic', { name: topic }) }, name(topic))
