@@ -11,7 +11,7 @@ use std::{
 use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::{StatusCode, Uri};
 use millrace_net::text;
-use millrace_values::{Decoder, SchemaId, Subject, limits::SCHEMA_BYTES_MAX};
+use millrace_values::{Decoder, SchemaError, SchemaId, Subject, limits::SCHEMA_BYTES_MAX};
 use percent_encoding::percent_decode_str;
 use thiserror::Error;
 use ureq::Agent;
@@ -23,6 +23,9 @@ use crate::{
 
 /// Time for all requests for one schema and its references.
 const LOOKUP_TIME: Duration = Duration::from_secs(5);
+
+/// Makes a GET request for a path, as [`millrace_values::load`] needs it.
+pub type Get<'a> = &'a mut dyn FnMut(&str) -> Result<Option<Vec<u8>>, String>;
 
 /// Why the address of a registry cannot be used.
 #[derive(Debug, Error)]
@@ -147,11 +150,16 @@ impl Registry {
         )))
     }
 
-    /// Gets and parses a schema. The requests end within [`LOOKUP_TIME`].
+    /// Gets and parses a schema, for decoding.
     pub fn load(&self, subject: Option<&Subject>, id: SchemaId) -> Result<Decoder, String> {
+        self.look_up(|get| millrace_values::load(subject, id, get))
+    }
+
+    /// Runs `load` with a function that makes its requests. They end within [`LOOKUP_TIME`].
+    pub fn look_up<T>(&self, load: impl FnOnce(Get<'_>) -> Result<T, SchemaError>) -> Result<T, String> {
         let (deadline, authorization) = (Instant::now() + LOOKUP_TIME, self.authorization()?);
         let mut instances = &self.instances[..];
-        let get = |path: &str| loop {
+        let mut get = |path: &str| loop {
             // An instance that hangs leaves time for the others.
             let time = deadline.saturating_duration_since(Instant::now()) / instances.len() as u32;
             match self.get(&instances[0], authorization.as_deref(), path, time) {
@@ -164,7 +172,7 @@ impl Registry {
                 _ => instances = &instances[1..],
             }
         };
-        millrace_values::load(subject, id, get).map_err(|error| error.to_string())
+        load(&mut get).map_err(|error| error.to_string())
     }
 
     fn get(
@@ -196,14 +204,22 @@ impl Registry {
 pub fn load_built_in(
     subject: Option<&Subject>,
     id: SchemaId,
-    mut call: impl FnMut(ApiRequest) -> Result<ApiResponse, String>,
+    call: impl FnMut(ApiRequest) -> Result<ApiResponse, String>,
 ) -> Result<Decoder, String> {
-    let get = |path: &str| match call(ApiRequest::get(path))? {
+    look_up_built_in(|get| millrace_values::load(subject, id, get), call)
+}
+
+/// As [`Registry::look_up`], in the built-in registry, which `call` reaches.
+pub fn look_up_built_in<T>(
+    load: impl FnOnce(Get<'_>) -> Result<T, SchemaError>,
+    mut call: impl FnMut(ApiRequest) -> Result<ApiResponse, String>,
+) -> Result<T, String> {
+    let mut get = |path: &str| match call(ApiRequest::get(path))? {
         response if response.is_ok() => Ok(Some(response.body.into_bytes())),
         response if response.status == StatusCode::NOT_FOUND => Ok(None),
         response => Err(response.message()),
     };
-    millrace_values::load(subject, id, get).map_err(|error| error.to_string())
+    load(&mut get).map_err(|error| error.to_string())
 }
 
 /// The body is not quoted, since the address may lead to any server.

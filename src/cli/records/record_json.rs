@@ -5,8 +5,8 @@ use std::borrow::Cow;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use millrace_client::{consumer::Record, requests::terminal::escaped};
-use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
-use serde_json::error::Category;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{error::Category, value::RawValue};
 use thiserror::Error;
 
 /// Bytes that an error keeps from each end of the parser's message, which can quote a value.
@@ -30,11 +30,11 @@ pub(crate) struct JsonRecord<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
     headers: Option<Vec<JsonHeader<'a>>>,
-    /// The printer appends these two keys. `produce` sends the bytes, so it only accepts them.
-    #[serde(rename = "key_decoded", skip_serializing)]
-    _key_decoded: Option<IgnoredAny>,
-    #[serde(rename = "value_decoded", skip_serializing)]
-    _value_decoded: Option<IgnoredAny>,
+    /// The printer appends these two keys, and `produce --encode` reads them.
+    #[serde(skip_serializing)]
+    key_decoded: Option<Box<RawValue>>,
+    #[serde(skip_serializing)]
+    value_decoded: Option<Box<RawValue>>,
 }
 
 /// A name that is not UTF-8 has replacement characters in `key`, which is never null.
@@ -54,7 +54,7 @@ struct JsonHeader<'a> {
 }
 
 /// Distinguishes a null field from a missing one.
-fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(field: D) -> Result<Option<T>, D::Error> {
+pub(crate) fn present<'de, D: Deserializer<'de>, T: Deserialize<'de>>(field: D) -> Result<Option<T>, D::Error> {
     T::deserialize(field).map(Some)
 }
 
@@ -76,8 +76,8 @@ impl<'a> JsonRecord<'a> {
             value: Some(value),
             value_base64,
             headers: Some(headers.collect()),
-            _key_decoded: None,
-            _value_decoded: None,
+            key_decoded: None,
+            value_decoded: None,
         }
     }
 
@@ -94,8 +94,8 @@ impl<'a> JsonRecord<'a> {
             value: Some(value),
             value_base64,
             headers: Some(record.headers().map(JsonHeader::of).collect()),
-            _key_decoded: None,
-            _value_decoded: None,
+            key_decoded: None,
+            value_decoded: None,
         }
     }
 }
@@ -169,6 +169,9 @@ pub(crate) struct Parsed {
     pub(crate) key: Option<Vec<u8>>,
     pub(crate) value: Option<Vec<u8>>,
     pub(crate) headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    /// The JSON of these fields.
+    pub(crate) key_decoded: Option<String>,
+    pub(crate) value_decoded: Option<String>,
 }
 
 /// Why a line is not a valid record.
@@ -190,12 +193,14 @@ pub(crate) enum JsonError {
     Base64(&'static str),
     #[error("{0} is missing: write \"value\": null if it has none")]
     Missing(&'static str),
+    #[error("the value is only given in value_decoded: add --encode")]
+    OnlyDecoded,
     #[error("a header has no key")]
     NoHeaderName,
 }
 
-/// Reads a line. `None` if it is blank.
-pub(crate) fn parse(line: &[u8]) -> Result<Option<Parsed>, JsonError> {
+/// Reads a line. `None` if it is blank. If the record `is_encoded` later, its decoded value is enough.
+pub(crate) fn parse(line: &[u8], is_encoded: bool) -> Result<Option<Parsed>, JsonError> {
     if line.contains(&0) {
         return Err(JsonError::ZeroBytes);
     }
@@ -210,13 +215,20 @@ pub(crate) fn parse(line: &[u8]) -> Result<Option<Parsed>, JsonError> {
     }
     let json: JsonRecord<'_> = serde_json::from_str(line).map_err(|error| invalid(&error))?;
     let headers = json.headers.into_iter().flatten().map(JsonHeader::decode);
+    let value = match decode_required("the value", json.value, json.value_base64) {
+        Err(JsonError::Missing(_)) if json.value_decoded.is_some() && is_encoded => None,
+        Err(JsonError::Missing(_)) if json.value_decoded.is_some() => return Err(JsonError::OnlyDecoded),
+        value => value?,
+    };
     Ok(Some(Parsed {
         topic: json.topic.map(Cow::into_owned),
         partition: json.partition,
         timestamp_ms: json.timestamp.filter(|timestamp| *timestamp != NO_TIMESTAMP),
         key: decode("the key", json.key, json.key_base64)?,
-        value: decode_required("the value", json.value, json.value_base64)?,
+        value,
         headers: headers.collect::<Result<_, _>>()?,
+        key_decoded: json.key_decoded.map(|raw| raw.get().to_owned()),
+        value_decoded: json.value_decoded.map(|raw| raw.get().to_owned()),
     }))
 }
 
@@ -224,6 +236,14 @@ fn invalid(error: &serde_json::Error) -> JsonError {
     if error.classify() == Category::Eof {
         return JsonError::Incomplete;
     }
+    JsonError::Invalid {
+        reason: escaped(&reason_of(error)).into_owned(),
+        column: error.column(),
+    }
+}
+
+/// The parser's message, short and without its place.
+pub(crate) fn reason_of(error: &serde_json::Error) -> String {
     // The parser sees one line at a time, so its line number is always 1.
     let message = error.to_string();
     let message = message.rsplit_once(" at line ").map_or(&*message, |(reason, _)| reason);
@@ -231,13 +251,9 @@ fn invalid(error: &serde_json::Error) -> JsonError {
         (message.replace("expected i32", "expected a whole number")).replace("expected i64", "expected a whole number");
     let head = message.floor_char_boundary(QUOTED_BYTES);
     let tail = message.ceil_char_boundary(message.len().saturating_sub(QUOTED_BYTES));
-    let reason = match head < tail {
+    match head < tail {
         true => format!("{}…{}", &message[..head], &message[tail..]),
         false => message,
-    };
-    JsonError::Invalid {
-        reason: escaped(&reason).into_owned(),
-        column: error.column(),
     }
 }
 
@@ -258,14 +274,14 @@ mod tests {
             ],
             ..Parsed::default()
         };
-        assert_eq!(parse(line), Ok(Some(expected)));
-        assert_eq!(parse(b" \t"), Ok(None));
+        assert_eq!(parse(line, false), Ok(Some(expected)));
+        assert_eq!(parse(b" \t", false), Ok(None));
     }
 
     #[test]
     fn an_error_quotes_little_and_no_control_characters() {
         let line = format!(r#"{{"\u001b{}": 1}}"#, "é".repeat(10_000));
-        let message = parse(line.as_bytes()).expect_err("an unknown field").to_string();
+        let message = parse(line.as_bytes(), false).expect_err("an unknown field").to_string();
         assert!(message.starts_with(r"unknown field `\u001bé"), "{message}");
         assert!(message.len() < 400 && message.contains("`value_base64`"), "{message}");
     }

@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, path::Path};
 use millrace_broker::{
     commands::{self, Arguments},
     kafka::schemas::mailbox::{ApiRequest, ApiResponse},
-    schema_registry::{self, Login, Registry},
+    schema_registry::{self, Get, Login, Registry},
 };
 use millrace_cli_common::profile_file::{REGISTRY_LOGIN, REGISTRY_PREFIX, REGISTRY_URL};
 use millrace_client::requests::{ClientError, Connection, Target};
 use millrace_net::kafka::messages::AdminCommandRequest;
-use millrace_values::{Decoder, SchemaId, Subject};
+use millrace_values::{Decoder, SchemaError, SchemaId, Subject};
 
 /// Where schemas come from.
 pub(crate) enum SchemaSource {
@@ -28,9 +28,14 @@ impl SchemaSource {
     }
 
     pub(crate) fn load(&mut self, subject: Option<&Subject>, id: SchemaId) -> Result<Decoder, String> {
+        self.look_up(|get| millrace_values::load(subject, id, get))
+    }
+
+    /// Runs `load` with a function that makes its requests.
+    pub(crate) fn look_up<T>(&mut self, load: impl FnOnce(Get<'_>) -> Result<T, SchemaError>) -> Result<T, String> {
         match self {
-            Self::Url(registry) => registry.load(subject, id),
-            Self::BuiltIn(registry) => registry.load(subject, id),
+            Self::Url(registry) => registry.look_up(load),
+            Self::BuiltIn(registry) => registry.look_up(load),
         }
     }
 }
@@ -88,12 +93,12 @@ impl BuiltIn {
     }
 
     /// Lookups are rare, and a broker closes idle connections, so each has a connection of its own.
-    fn load(&mut self, subject: Option<&Subject>, id: SchemaId) -> Result<Decoder, String> {
+    fn look_up<T>(&mut self, load: impl FnOnce(Get<'_>) -> Result<T, SchemaError>) -> Result<T, String> {
         let mut connection = Connection::to_any(&self.target).map_err(|error| error.to_string())?;
-        schema_registry::load_built_in(subject, id, |request| {
+        schema_registry::look_up_built_in(load, |request| {
             let response = call(&mut connection, &request).map_err(|error| error.to_string())?;
             self.is_missing = response.is_none();
-            response.ok_or_else(|| "the cluster has no schema registry".to_owned())
+            response.ok_or_else(|| "the cluster has no schema registry: name one with --schema-registry".to_owned())
         })
     }
 }

@@ -3,6 +3,7 @@
 import base64
 import datetime
 import decimal
+import functools
 import http.server
 import json
 import re
@@ -155,13 +156,19 @@ PROTO_FILES = ["""
 PROTOBUF_JSON = '{"leg_id":18446744073709551615,"stops":[{"city":"Oslo"},{"city":""}],"at":"2020-02-29T12:00:00.250Z","delay":-3}'
 
 
-def protobuf_leg(registry, topic, **conf):
-    """A nested message with an import. Protobuf's own parser reads it from the JSON that is expected."""
+@functools.cache
+def leg_class():
+    """A nested message with an import."""
     pool = descriptor_pool.DescriptorPool()
     pool.AddSerializedFile(timestamp_pb2.DESCRIPTOR.serialized_pb)
     for text in PROTO_FILES:
         pool.AddSerializedFile(text_format.Parse(text, descriptor_pb2.FileDescriptorProto()).SerializeToString())
-    leg = message_factory.GetMessageClass(pool.FindMessageTypeByName("travel.Trip.Leg"))
+    return message_factory.GetMessageClass(pool.FindMessageTypeByName("travel.Trip.Leg"))
+
+
+def protobuf_leg(registry, topic, **conf):
+    """Protobuf's own parser reads it from the JSON that is expected."""
+    leg = leg_class()
     return serialized(ProtobufSerializer(leg, registry, conf), topic, json_format.Parse(PROTOBUF_JSON, leg()))
 
 

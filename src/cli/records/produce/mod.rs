@@ -1,8 +1,9 @@
 //! `millrace produce`: a record for each line of standard input.
 //!
 //! [`sending`] makes records of the lines, [`writing`] follows them until they are acknowledged, and
-//! [`summary`] says which were written.
+//! [`summary`] says which were written. [`encoding`] turns JSON into the formats of registered schemas.
 
+mod encoding;
 mod limits;
 mod line_reader;
 mod sending;
@@ -10,6 +11,7 @@ mod summary;
 mod writing;
 
 use std::{
+    collections::BTreeMap,
     io::{self, IsTerminal},
     sync::{
         Arc,
@@ -32,9 +34,14 @@ use millrace_client::{
 };
 
 pub use self::line_reader::LineReader;
-use self::{line_reader::take_until, sending::Sending};
+use self::{
+    encoding::{EncodeOptions, Encoding},
+    line_reader::take_until,
+    sending::Sending,
+};
 use super::{
     lines::{Block, Lines},
+    schema_source::{self, SchemaSource},
     signals::stop_on_signals,
     text::unescape,
 };
@@ -93,6 +100,8 @@ struct ProduceOptions {
     /// Form of the output. With json it is a summary of what was written, also after a failure.
     #[arg(long, value_enum, default_value_t)]
     output: Output,
+    #[command(flatten)]
+    schemas: EncodeOptions,
     /// Replaces the options for lines of text.
     #[arg(skip)]
     reader: Option<LineReader>,
@@ -144,7 +153,9 @@ impl Produce {
         if let Some(conflict) = self.options.conflict() {
             clap::Error::raw(ErrorKind::ArgumentConflict, format!("{conflict}\n")).exit();
         }
-        self.options.write(self.at.target()?)
+        let (target, properties) = self.at.target_and_properties()?;
+        let encoding = self.options.encoding(&target, &properties)?;
+        self.options.write(target, encoding)
     }
 }
 
@@ -159,12 +170,24 @@ pub fn write_lines(target: Target, topic: String, reader: LineReader, compressio
         compression,
         ..ProduceOptions::default()
     };
-    options.write(target)
+    options.write(target, None)
 }
 
 impl ProduceOptions {
-    fn write(&self, target: Target) -> Result<(), ClientError> {
-        let mut sending = Sending::new(self, target)?;
+    fn encoding(
+        &self,
+        target: &Target,
+        properties: &BTreeMap<String, String>,
+    ) -> Result<Option<Encoding<'_>>, ClientError> {
+        if !self.schemas.is_on() {
+            return Ok(None);
+        }
+        let named = schema_source::registry(self.schemas.schema_registry.as_deref(), properties)?;
+        Ok(Some(Encoding::new(&self.schemas, SchemaSource::of(named, target))))
+    }
+
+    fn write(&self, target: Target, encoding: Option<Encoding<'_>>) -> Result<(), ClientError> {
+        let mut sending = Sending::new(self, target, encoding)?;
         let (sender, blocks) = mpsc::sync_channel(BLOCKS);
         // It may wait for input when this command ends.
         let stop = stop_on_signals().map_err(failed)?;
@@ -203,6 +226,9 @@ impl ProduceOptions {
     /// Finds an option that conflicts with the input format. Clap's conflict rules cannot compare
     /// values.
     fn conflict(&self) -> Option<String> {
+        if self.schemas.encode_key && self.input == Input::Text && self.key_separator.is_none() {
+            return Some("--encode-key needs --key-separator or --input json".to_owned());
+        }
         let options = [
             ("--key-separator", self.key_separator.is_some(), Input::Text),
             ("--null-as", self.null_as.is_some(), Input::Text),

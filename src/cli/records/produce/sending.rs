@@ -21,12 +21,17 @@ use rustix::fs::{self, FileType};
 
 use super::{
     Input, ProduceOptions,
+    encoding::Encoding,
     limits::{RecordLimits, Shape},
     line_reader::LineReader,
     summary::Summary,
     writing::Writing,
 };
-use crate::{lines::Block, meter::Meter, record_json};
+use crate::{
+    lines::Block,
+    meter::Meter,
+    record_json::{self, Parsed},
+};
 
 /// Time between two looks whether a signal has come.
 const LOOK: Duration = Duration::from_millis(100);
@@ -39,6 +44,7 @@ pub(super) struct Sending<'a> {
     headers: Vec<(&'a [u8], Option<&'a [u8]>)>,
     target: Target,
     writing: Writing,
+    encoding: Option<Encoding<'a>>,
     /// The topics so far, each with its number in `writing`.
     topics: BTreeMap<ByteString, (usize, RecordLimits)>,
     /// Number of the current line, from 1.
@@ -47,11 +53,16 @@ pub(super) struct Sending<'a> {
     now_ms: i64,
     has_keys: bool,
     has_warned_of_timestamp: bool,
+    has_warned_of_decoded: bool,
 }
 
 impl<'a> Sending<'a> {
     /// Fails at once if the cluster or the topic is not there. The producer would wait for them.
-    pub(super) fn new(options: &'a ProduceOptions, target: Target) -> Result<Self, ClientError> {
+    pub(super) fn new(
+        options: &'a ProduceOptions,
+        target: Target,
+        encoding: Option<Encoding<'a>>,
+    ) -> Result<Self, ClientError> {
         let mut cluster = Cluster::connect(&target)?;
         let headers = options.headers.iter();
         let mut sending = Self {
@@ -61,14 +72,19 @@ impl<'a> Sending<'a> {
                 .collect(),
             writing: Writing::new(&target, options.compression.into())?,
             target,
+            encoding,
             topics: BTreeMap::new(),
             line: 0,
             now_ms: 0,
             has_keys: false,
             has_warned_of_timestamp: false,
+            has_warned_of_decoded: false,
         };
         if let Some(topic) = &options.topic {
             sending.add_topic(&mut cluster, topic.as_str().into())?;
+            if let Some(encoding) = sending.encoding.as_mut().filter(|_| options.input == Input::Text) {
+                (encoding.prepare(topic)).map_err(|error| ClientError::Refused(error.to_string()))?;
+            }
         }
         Ok(sending)
     }
@@ -128,6 +144,17 @@ impl<'a> Sending<'a> {
     fn send_text(&mut self, line: &[u8]) -> Result<(), ClientError> {
         let options = self.options;
         let (key, value) = options.key_and_value(line);
+        if self.encoding.is_some() {
+            // A blank line is no JSON, and editors leave some.
+            if key.is_none() && value.is_some_and(|value| value.trim_ascii().is_empty()) {
+                return Ok(());
+            }
+            return self.send_parsed(Parsed {
+                key: key.map(<[u8]>::to_vec),
+                value: value.map(<[u8]>::to_vec),
+                ..Parsed::default()
+            });
+        }
         let headers = std::mem::take(&mut self.headers);
         let shape = Shape {
             key,
@@ -156,8 +183,8 @@ impl<'a> Sending<'a> {
     }
 
     fn send_json(&mut self, line: &[u8]) -> Result<(), ClientError> {
-        let (options, number) = (self.options, self.line);
-        let parsed = match record_json::parse(line) {
+        let number = self.line;
+        let parsed = match record_json::parse(line, self.encoding.is_some()) {
             Ok(Some(parsed)) => parsed,
             Ok(None) => return Ok(()),
             Err(error) => {
@@ -165,7 +192,21 @@ impl<'a> Sending<'a> {
                 return Err(ClientError::Refused(format!("line {number} is malformed: {error}")));
             }
         };
-        let Some(topic) = options.topic.as_deref().or(parsed.topic.as_deref()) else {
+        let has_decoded = parsed.key_decoded.is_some() || parsed.value_decoded.is_some();
+        if has_decoded && self.encoding.is_none() && !std::mem::replace(&mut self.has_warned_of_decoded, true) {
+            tell(format_args!(
+                "millrace: line {number} has a decoded key or value, but its stored bytes are written: to write changes \
+                 of the decoded JSON, add --encode"
+            ));
+        }
+        self.send_parsed(parsed)
+    }
+
+    fn send_parsed(&mut self, mut parsed: Parsed) -> Result<(), ClientError> {
+        let options = self.options;
+        let number = self.line;
+        let own_topic = parsed.topic.take();
+        let Some(topic) = options.topic.as_deref().or(own_topic.as_deref()) else {
             return Err(self.writing.refuse(number, "it names no topic for --keep-topic"));
         };
         let partition = match (options.keep_partition, parsed.partition) {
@@ -177,6 +218,18 @@ impl<'a> Sending<'a> {
             (true, named) => named,
             (false, _) => options.partition,
         };
+        let is_new = !self.topics.contains_key(topic);
+        if is_new {
+            if !(1..=TOPIC_BYTES_MAX).contains(&topic.len()) || escaped(topic) != topic {
+                return Err(self.writing.refuse(number, "its topic is no valid name"));
+            }
+            let added =
+                Cluster::connect(&self.target).and_then(|mut cluster| self.add_topic(&mut cluster, topic.into()));
+            added.map_err(|error| self.writing.refuse(number, error))?;
+        }
+        if let Some(encoding) = &mut self.encoding {
+            (encoding.encode(topic, &mut parsed)).map_err(|error| self.writing.refuse(number, error))?;
+        }
         let timestamp_ms = (parsed.timestamp_ms.filter(|_| !options.new_timestamps)).unwrap_or(self.now_ms);
         let own = parsed.headers.iter().map(|(name, value)| (&name[..], value.as_deref()));
         let headers: Vec<_> = own.chain(self.headers.iter().copied()).collect();
@@ -186,17 +239,9 @@ impl<'a> Sending<'a> {
             headers: &headers,
             age_ms: self.now_ms.saturating_sub(timestamp_ms),
         };
-        if self.topics.contains_key(topic) {
-            return self.send(topic, partition, timestamp_ms, &shape);
-        }
-        if !(1..=TOPIC_BYTES_MAX).contains(&topic.len()) || escaped(topic) != topic {
-            return Err(self.writing.refuse(number, "its topic is no valid name"));
-        }
-        let added = Cluster::connect(&self.target).and_then(|mut cluster| self.add_topic(&mut cluster, topic.into()));
-        added.map_err(|error| self.writing.refuse(number, error))?;
         self.send(topic, partition, timestamp_ms, &shape)?;
         // The user may not be allowed to write to this topic, and other topics would continue.
-        self.writing.finish()
+        if is_new { self.writing.finish() } else { Ok(()) }
     }
 
     fn send(

@@ -47,6 +47,15 @@ pub enum SchemaError {
     /// See [`REFERENCES_MAX`].
     #[error("the schema refers to more than {REFERENCES_MAX} others")]
     TooManyReferences,
+    /// A subject has no version.
+    #[error("the registry has no subject {subject}: add it with `millrace schema register`")]
+    NoSubject {
+        /// Its name.
+        subject: String,
+    },
+    /// The schema has rules for its writers, which may encrypt fields.
+    #[error("the schema has rules, which only Confluent's serializers run: write its records with one of those")]
+    HasRules,
     /// A schema refers to itself, directly or not.
     #[error("the schema's references form a cycle")]
     Cycle,

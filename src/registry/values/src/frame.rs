@@ -15,6 +15,17 @@ pub enum KeyOrValue {
     Value,
 }
 
+impl KeyOrValue {
+    /// The header that can have its schema's id.
+    #[must_use]
+    pub fn id_header(self) -> &'static [u8] {
+        match self {
+            Self::Key => b"__key_schema_id",
+            Self::Value => b"__value_schema_id",
+        }
+    }
+}
+
 /// How a registry finds a schema.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Hash, Debug)]
 #[serde(untagged)]
@@ -31,6 +42,14 @@ impl SchemaId {
     #[must_use]
     pub fn at_start_of(bytes: &[u8]) -> Option<Self> {
         split_id(bytes).map(|(id, _)| id)
+    }
+
+    /// The magic byte and the id.
+    pub(crate) fn to_bytes(self) -> Vec<u8> {
+        match self {
+            Self::Number(number) => [&[0][..], &number.to_be_bytes()].concat(),
+            Self::Guid(guid) => [&[1][..], guid.as_bytes()].concat(),
+        }
     }
 }
 
@@ -84,11 +103,7 @@ impl<'a> Framed<'a> {
         {
             return Some(framed(TypeId::Layout(id), None, bytes));
         }
-        let wanted: &[u8] = match part {
-            KeyOrValue::Key => b"__key_schema_id",
-            KeyOrValue::Value => b"__value_schema_id",
-        };
-        let header = headers.filter(|(name, _)| *name == wanted).last();
+        let header = headers.filter(|(name, _)| *name == part.id_header()).last();
         match header.and_then(|(_, value)| split_id(value?)) {
             Some((id, indexes)) => Some(framed(TypeId::Schema(id), Some(indexes), bytes)),
             // Serializers write a GUID only into a header.

@@ -13,3 +13,9 @@ pub const NAME_BYTES_MAX: usize = 255;
 pub(crate) const SCHEMA_MEMORY_MAX: usize = 16 << 20;
 /// Levels of records, messages, arrays and maps in a value.
 pub(crate) const VALUE_DEPTH_MAX: usize = 64;
+/// Digits of a decimal that is encoded: those of the 512 bytes that are decoded.
+pub(crate) const DECIMAL_DIGITS_MAX: usize = 1_232;
+/// Values and bytes of strings that encoding an Avro value may visit, with its defaults and the branches that it tries.
+pub(crate) const ENCODING_STEPS_START: usize = 1 << 20;
+/// Further steps for each byte of the JSON.
+pub(crate) const ENCODING_STEPS_PER_BYTE: usize = 64;

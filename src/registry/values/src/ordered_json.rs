@@ -27,11 +27,20 @@ impl Json {
     /// every recursion over the result.
     pub fn parse(text: &str) -> Result<Self, ParseError> {
         let scanned = scan(text);
-        let mut parser = serde_json::Deserializer::from_str(&scanned.without_comments);
-        let numbers = &mut scanned.numbers.into_iter();
-        let parsed = ValueBuilder { numbers }.deserialize(&mut parser);
-        let whole = parsed.and_then(|json| parser.end().map(|()| json));
-        whole.map_err(|error| ParseError::invalid(format_args!("it is not valid JSON: {error}")))
+        let built = Self::build(&scanned.without_comments, scanned.numbers, Repeats::LastCounts);
+        built.map_err(|error| ParseError::invalid(format_args!("it is not valid JSON: {error}")))
+    }
+
+    /// For a record's value, of which nothing may be ignored: it has no comments, and no member twice.
+    pub(crate) fn parse_value(text: &str) -> serde_json::Result<Self> {
+        Self::build(text, scan(text).numbers, Repeats::Refused)
+    }
+
+    fn build(text: &str, numbers: Vec<&str>, repeats: Repeats) -> serde_json::Result<Self> {
+        let mut parser = serde_json::Deserializer::from_str(text);
+        let numbers = &mut numbers.into_iter();
+        let json = ValueBuilder { numbers, repeats }.deserialize(&mut parser)?;
+        parser.end().map(|()| json)
     }
 
     pub fn as_str(&self) -> Option<&str> {
@@ -196,12 +205,27 @@ pub fn string_len(text: &str) -> Option<usize> {
     text.bytes().skip(1).position(is_end).map(|position| position + 2)
 }
 
+/// What becomes of an object that has a name twice.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repeats {
+    LastCounts,
+    Refused,
+}
+
 /// Builds a value, and takes the text of each number from those that [`scan`] has found.
 struct ValueBuilder<'a, 'text> {
     numbers: &'a mut std::vec::IntoIter<&'text str>,
+    repeats: Repeats,
 }
 
-impl ValueBuilder<'_, '_> {
+impl<'text> ValueBuilder<'_, 'text> {
+    fn inner(&mut self) -> ValueBuilder<'_, 'text> {
+        ValueBuilder {
+            numbers: self.numbers,
+            repeats: self.repeats,
+        }
+    }
+
     fn number<E: Error>(self) -> Result<Json, E> {
         let digits = self.numbers.next().ok_or_else(|| E::custom("a number is malformed"))?;
         Ok(Json::Number(digits.to_owned()))
@@ -247,18 +271,21 @@ impl<'de> Visitor<'de> for ValueBuilder<'_, '_> {
         Ok(text.into())
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<Json, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut access: A) -> Result<Json, A::Error> {
         let mut items = Vec::new();
-        while let Some(item) = access.next_element_seed(ValueBuilder { numbers: self.numbers })? {
+        while let Some(item) = access.next_element_seed(self.inner())? {
             items.push(item);
         }
         Ok(Json::Array(items))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<Json, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(mut self, mut access: A) -> Result<Json, A::Error> {
         let mut members = Members::new();
-        while let Some(name) = access.next_key()? {
-            members.insert(name, access.next_value_seed(ValueBuilder { numbers: self.numbers })?);
+        while let Some(name) = access.next_key::<String>()? {
+            if self.repeats == Repeats::Refused && members.contains_key(&name) {
+                return Err(A::Error::custom(format_args!("the name {name:?} is there twice")));
+            }
+            members.insert(name, access.next_value_seed(self.inner())?);
         }
         Ok(members.into())
     }

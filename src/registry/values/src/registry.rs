@@ -8,6 +8,7 @@ use serde::Deserialize;
 use crate::{
     avro,
     decoder::{Decoder, Format},
+    encoder::{Encoder, Writer},
     error::{SchemaError, SchemaMemory, quoted},
     frame::SchemaId,
     json_schema,
@@ -28,9 +29,37 @@ struct Response {
     references: Option<Vec<Reference>>,
     /// With its context, as in `:.test:orders-value`, if the request has named a subject.
     subject: Option<String>,
+    /// Only a version of a subject has it.
+    id: Option<u32>,
+    #[serde(rename = "ruleSet", default)]
+    rule_set: serde_json::Value,
 }
 
-#[derive(Deserialize)]
+impl Response {
+    fn format(&self) -> Result<SchemaFormat, SchemaError> {
+        match self.schema_type.as_deref().unwrap_or("AVRO") {
+            "AVRO" => Ok(SchemaFormat::Avro),
+            "PROTOBUF" => Ok(SchemaFormat::Protobuf),
+            "JSON" => Ok(SchemaFormat::Json),
+            other => Err(SchemaError::invalid(format_args!("its type {other} is not supported"))),
+        }
+    }
+
+    /// Whether a serializer would run a rule for each record.
+    fn has_rules(&self) -> bool {
+        let lists = ["domainRules", "encodingRules"].map(|name| self.rule_set[name].as_array());
+        let mut rules = lists.into_iter().flatten().flatten();
+        rules.any(|rule| rule["disabled"] != true && rule["mode"] != "READ")
+    }
+}
+
+enum SchemaFormat {
+    Avro,
+    Protobuf,
+    Json,
+}
+
+#[derive(Clone, Deserialize)]
 struct Reference {
     /// The name of an Avro type, or the path of a Protobuf import.
     name: String,
@@ -49,43 +78,66 @@ pub fn load(
     id: SchemaId,
     get: impl FnMut(&str) -> Result<Option<Vec<u8>>, String>,
 ) -> Result<Decoder, SchemaError> {
-    let mut loading = Loading {
-        get,
-        bytes: 0,
-        is_loaded: HashMap::new(),
-        references: Vec::new(),
-    };
-    let (path, subject) = match id {
-        SchemaId::Number(number) => (format!("/schemas/ids/{number}"), subject),
-        SchemaId::Guid(guid) => (format!("/schemas/guids/{guid}"), None),
-    };
-    let query = subject.map(|subject| format!("{path}?subject={}", utf8_percent_encode(subject.name(), ESCAPED)));
-    let root = match query.map(|query| loading.find(&query)).transpose()?.flatten() {
-        Some(root) => root,
-        // The subject may be named after the record's type, or after the topic that it was copied from.
-        None => loading.request(&path)?,
-    };
-    let context = context_of(root.subject.as_deref().unwrap_or_default());
-    let (references, mut memory) = (root.references.unwrap_or_default(), SchemaMemory::default());
-    let format = match root.schema_type.as_deref().unwrap_or("AVRO") {
-        "AVRO" => {
-            loading.follow(references, context)?;
-            let texts = loading.references.iter().map(|(_, text)| text.as_str());
-            Format::Avro(avro::Table::of(texts, &root.schema, &mut memory)?)
+    let mut loading = Loading::new(get);
+    let root = loading.by_id(subject, id)?;
+    let mut memory = SchemaMemory::default();
+    let format = match root.format()? {
+        SchemaFormat::Avro => {
+            let schema = avro::stored(loading.references_of(&root)?, &root.schema, &mut memory)?;
+            Format::Avro(avro::Table::of(&schema))
         }
-        "PROTOBUF" => {
-            loading.follow(references, context)?;
-            Format::Protobuf(protobuf::Schema::parse(&loading.references, &root.schema, &mut memory)?)
+        SchemaFormat::Protobuf => {
+            let references = loading.references_of(&root)?;
+            Format::Protobuf(protobuf::Schema::parse(references, &root.schema, &mut memory)?)
         }
-        "JSON" => Format::Json {
+        SchemaFormat::Json => Format::Json {
             title: json_schema::title(&root.schema),
         },
-        other => return Err(SchemaError::invalid(format_args!("its type {other} is not supported"))),
     };
     Ok(Decoder {
         format,
         weight: memory.0,
     })
+}
+
+/// As [`load`], for encoding. Without an id it gets the latest version of `subject`.
+///
+/// # Errors
+/// As [`load`].
+pub fn load_encoder(
+    subject: &Subject,
+    id: Option<SchemaId>,
+    get: impl FnMut(&str) -> Result<Option<Vec<u8>>, String>,
+) -> Result<Encoder, SchemaError> {
+    let mut loading = Loading::new(get);
+    let (id, root) = match id {
+        Some(id) => (id, loading.by_id(Some(subject), id)?),
+        None => loading.latest(subject)?,
+    };
+    if root.has_rules() {
+        return Err(SchemaError::HasRules);
+    }
+    let references = loading.references_of(&root)?;
+    let mut memory = SchemaMemory::default();
+    let (format, writer) = match root.format()? {
+        SchemaFormat::Avro => {
+            let schema = avro::stored(references, &root.schema, &mut memory)?;
+            (Format::Avro(avro::Table::of(&schema)), Writer::Avro(schema))
+        }
+        SchemaFormat::Protobuf => {
+            let schema = protobuf::Schema::parse(references, &root.schema, &mut memory)?;
+            let writer = Writer::Protobuf(schema.messages());
+            (Format::Protobuf(schema), writer)
+        }
+        SchemaFormat::Json => {
+            let title = json_schema::title(&root.schema);
+            let validator = json_schema::Validator::of(references, &root.schema)?;
+            (Format::Json { title }, Writer::Json(validator))
+        }
+    };
+    let weight = memory.0;
+    let decoder = Decoder { format, weight };
+    Ok(Encoder { id, writer, decoder })
 }
 
 /// The `:.test:` of `:.test:orders-value`. It is empty if the subject names no context.
@@ -105,6 +157,47 @@ struct Loading<G> {
 }
 
 impl<G: FnMut(&str) -> Result<Option<Vec<u8>>, String>> Loading<G> {
+    fn new(get: G) -> Self {
+        Self {
+            get,
+            bytes: 0,
+            is_loaded: HashMap::new(),
+            references: Vec::new(),
+        }
+    }
+
+    fn by_id(&mut self, subject: Option<&Subject>, id: SchemaId) -> Result<Response, SchemaError> {
+        let (path, subject) = match id {
+            SchemaId::Number(number) => (format!("/schemas/ids/{number}"), subject),
+            SchemaId::Guid(guid) => (format!("/schemas/guids/{guid}"), None),
+        };
+        let query = subject.map(|subject| format!("{path}?subject={}", utf8_percent_encode(subject.name(), ESCAPED)));
+        match query.map(|query| self.find(&query)).transpose()?.flatten() {
+            Some(root) => Ok(root),
+            // The subject may be named after the record's type, or after the topic that it was copied from.
+            None => self.request(&path),
+        }
+    }
+
+    fn latest(&mut self, subject: &Subject) -> Result<(SchemaId, Response), SchemaError> {
+        let segment = utf8_percent_encode(subject.name(), ESCAPED);
+        let found = self.find(&format!("/subjects/{segment}/versions/latest"))?;
+        let version = found.ok_or_else(|| SchemaError::NoSubject {
+            subject: subject.name().to_owned(),
+        })?;
+        let id = version.id.ok_or_else(|| SchemaError::Response {
+            reason: "it lacks the id".to_owned(),
+        })?;
+        Ok((SchemaId::Number(id), version))
+    }
+
+    /// The names and texts of all that a schema refers to.
+    fn references_of(&mut self, root: &Response) -> Result<&[(String, String)], SchemaError> {
+        let context = context_of(root.subject.as_deref().unwrap_or_default());
+        self.follow(root.references.clone().unwrap_or_default(), context)?;
+        Ok(&self.references)
+    }
+
     fn request(&mut self, path: &str) -> Result<Response, SchemaError> {
         self.find(path)?.ok_or_else(|| SchemaError::Request {
             reason: quoted(format_args!("the registry has no {path}")),

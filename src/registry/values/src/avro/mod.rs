@@ -1,20 +1,22 @@
 //! Avro. [`parse()`] reads a schema into [`types`]. For decoding, those become a table of [`TypeNode`]s,
-//! by which [`value`] reads a value straight into JSON.
+//! by which [`value`] reads a value straight into JSON. [`encode`] goes the other way.
 //!
 //! The crate `apache-avro` cannot do this: it drops the order of properties, which is part of a
 //! schema's identity, and builds a tree of each value, whose size only a setting for the whole process
 //! limits.
 
+pub(crate) mod encode;
 mod parse;
 pub mod types;
 mod value;
 
 pub use self::parse::{Strictness, parse};
-use self::types::{Body, Definition, Type};
+use self::types::{Body, Definition, Schema, Type};
 pub(crate) use self::value::long;
 use crate::{
     error::{SchemaError, SchemaMemory, ValueError},
     json::Json,
+    misfit::DecimalType,
     ordered_json::{self, Members},
 };
 
@@ -62,17 +64,21 @@ enum TypeNode {
     Record(Vec<(String, usize)>),
 }
 
+/// Measures and parses a schema of a registry. Each of `references` uses only the names of those before it.
+pub(crate) fn stored(
+    references: &[(String, String)],
+    text: &str,
+    memory: &mut SchemaMemory,
+) -> Result<Schema, SchemaError> {
+    let references = references.iter().map(|(_, text)| text.as_str());
+    for text in references.clone().chain([text]) {
+        memory.add(estimated_bytes(text))?;
+    }
+    Ok(parse(text, references, Strictness::Stored)?)
+}
+
 impl Table {
-    /// Each of `references` uses only the names of those before it.
-    pub(crate) fn of<'a>(
-        references: impl Iterator<Item = &'a str> + Clone,
-        text: &'a str,
-        memory: &mut SchemaMemory,
-    ) -> Result<Self, SchemaError> {
-        for text in references.clone().chain([text]) {
-            memory.add(estimated_bytes(text))?;
-        }
-        let schema = parse(text, references, Strictness::Stored)?;
+    pub(crate) fn of(schema: &Schema) -> Self {
         // The places are taken first, because a record's fields may refer to the record.
         let mut nodes = Vec::from_iter(schema.definitions.values().map(|_| TypeNode::Null));
         for (index, definition) in schema.definitions.values().enumerate() {
@@ -83,7 +89,12 @@ impl Table {
             Type::Named(index) => schema.name(index).to_string(),
             _ => String::new(),
         };
-        Ok(Self { nodes, root, name })
+        Self { nodes, root, name }
+    }
+
+    /// That of the root type. It is empty if that has none.
+    pub(crate) fn name(&self) -> &str {
+        &self.name
     }
 
     /// Returns the name of the type.
@@ -149,23 +160,24 @@ fn add(added: &Type, nodes: &mut Vec<TypeNode>) -> usize {
     nodes.len() - 1
 }
 
-/// A decimal with an invalid precision or scale is plain bytes, as Avro's specification says.
 fn bytes(size: Option<usize>, properties: &Members) -> TypeNode {
+    match decimal_type(properties) {
+        Some(DecimalType { scale, .. }) => TypeNode::Decimal { size, scale },
+        None => TypeNode::Bytes { size },
+    }
+}
+
+/// A decimal with an invalid precision or scale is plain bytes, as Avro's specification says.
+fn decimal_type(properties: &Members) -> Option<DecimalType> {
     let number = |name: &str| match properties.get(name)? {
         // Some tools put their numbers in quotes.
         ordered_json::Json::Number(digits) | ordered_json::Json::String(digits) => digits.parse::<u32>().ok(),
         _ => None,
     };
-    let scale = number("scale").unwrap_or(0);
-    let is_valid = number("precision").is_some_and(|precision| precision > 0 && precision >= scale);
-    if is_valid && logical_type(properties) == Some("decimal") {
-        TypeNode::Decimal {
-            size,
-            scale: scale as usize,
-        }
-    } else {
-        TypeNode::Bytes { size }
-    }
+    let scale = number("scale").unwrap_or(0) as usize;
+    let precision = number("precision")? as usize;
+    let is_valid = precision > 0 && precision >= scale;
+    (is_valid && logical_type(properties) == Some("decimal")).then_some(DecimalType { precision, scale })
 }
 
 fn logical_type(properties: &Members) -> Option<&str> {

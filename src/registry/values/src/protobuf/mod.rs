@@ -1,9 +1,10 @@
 //! Protobuf. [`source`] reduces a `.proto` file to its messages and enums for protox's parser, and
 //! [`outline`] checks the descriptor before `prost-reflect` gets it. Imports come from the schema's
 //! references and from [`built_in`], never from files. [`measure`] bounds a value before
-//! `prost-reflect` decodes it, and [`value`] writes the result as JSON.
+//! `prost-reflect` decodes it, and [`value`] writes the result as JSON. [`encode`] goes the other way.
 
 mod built_in;
+pub(crate) mod encode;
 mod measure;
 mod outline;
 mod source;
@@ -48,7 +49,40 @@ impl Declared {
     }
 }
 
+/// A message that records can have.
+pub(crate) struct Indexed {
+    pub(crate) descriptor: MessageDescriptor,
+    /// Its message indexes, encoded.
+    pub(crate) indexes: Vec<u8>,
+}
+
+/// Adds the messages of a level, each before those within it. `path` leads to that level.
+fn add_indexed(level: &[Declared], path: &[i64], all: &mut Vec<Indexed>) {
+    for (index, declared) in (0..)
+        .zip(level)
+        .filter(|(_, declared)| !declared.descriptor.is_map_entry())
+    {
+        let path = [path, &[index]].concat();
+        let written = if path == [0] { &[][..] } else { &path[..] };
+        let mut indexes = Vec::new();
+        avro::encode::long(written.len() as i64, &mut indexes);
+        written
+            .iter()
+            .for_each(|index| avro::encode::long(*index, &mut indexes));
+        let descriptor = declared.descriptor.clone();
+        all.push(Indexed { descriptor, indexes });
+        add_indexed(&declared.nested, &path, all);
+    }
+}
+
 impl Schema {
+    /// All its messages, in the order of the text.
+    pub(crate) fn messages(&self) -> Vec<Indexed> {
+        let mut all = Vec::new();
+        add_indexed(&self.0, &[], &mut all);
+        all
+    }
+
     /// `references` are the paths and texts of the files that may be imported.
     pub(crate) fn parse(
         references: &[(String, String)],

@@ -4,18 +4,18 @@
 //! names of the schema, 64-bit numbers are numbers, and an `Any` stays a URL with bytes.
 
 use prost_reflect::{
-    DynamicMessage, FieldDescriptor, Kind, MapKey, ReflectMessage, Value,
+    DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, ReflectMessage, Value,
     prost_types::{Duration, Timestamp},
 };
 
 use crate::{error::ValueError, json::Json};
 
 /// The key of the fields that the schema lacks, which stay encoded. No field can have this name.
-const UNKNOWN: &str = "[unknown]";
+pub(super) const UNKNOWN: &str = "[unknown]";
 /// The years 1 to 9999, which a `Timestamp` may have, as seconds since 1970.
-const TIMES: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
+pub(super) const TIMES: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
 /// The 10,000 years that a `Duration` may have.
-const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
+pub(super) const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
 const NANOS_PER_SECOND: i32 = 1_000_000_000;
 
 pub(super) fn write(message: &DynamicMessage, json: &mut Json<'_>) -> Result<(), ValueError> {
@@ -39,34 +39,62 @@ pub(super) fn write(message: &DynamicMessage, json: &mut Json<'_>) -> Result<(),
     json.close(b'}')
 }
 
-/// Writes the types that have a form of their own. A schema may define other messages under these
-/// names, so `None` is also returned for unexpected contents.
+/// The types that have a form of their own in JSON.
+pub(super) enum WellKnown {
+    Timestamp,
+    Duration,
+    Decimal,
+    Value,
+    /// It is written as its only field.
+    Wrapper(FieldDescriptor),
+}
+
+impl WellKnown {
+    pub(super) fn of(descriptor: &MessageDescriptor) -> Option<Self> {
+        if !matches!(descriptor.package_name(), "google.protobuf" | "confluent.type") {
+            return None;
+        }
+        match (descriptor.name(), descriptor.fields().len()) {
+            ("Timestamp", 2) => Some(Self::Timestamp),
+            ("Duration", 2) => Some(Self::Duration),
+            ("Decimal", 3) => Some(Self::Decimal),
+            ("Value", 6) => Some(Self::Value),
+            (name, 1) if name == "Struct" || name.ends_with("Value") => {
+                // An absent message of the wrapper's own type would be unwrapped forever.
+                let field = descriptor.get_field(1).filter(|field| !field.supports_presence());
+                field.map(Self::Wrapper)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Writes a [`WellKnown`] type. A schema may define other messages under these names, so `None` is
+/// also returned for unexpected contents.
 fn well_known(message: &DynamicMessage, json: &mut Json<'_>) -> Option<Result<(), ValueError>> {
-    let descriptor = message.descriptor();
-    if !matches!(descriptor.package_name(), "google.protobuf" | "confluent.type")
-        || message.unknown_fields().next().is_some()
-    {
+    let known = WellKnown::of(&message.descriptor())?;
+    if message.unknown_fields().next().is_some() {
         return None;
     }
     let field = |number| message.get_field_by_number(number);
     let time = || Some((field(1)?.as_i64()?, field(2)?.as_i32()?));
-    match (descriptor.name(), descriptor.fields().len()) {
-        ("Timestamp", 2) => {
+    match known {
+        WellKnown::Timestamp => {
             let (seconds, nanos) = time()?;
             let is_valid = TIMES.contains(&seconds) && (0..NANOS_PER_SECOND).contains(&nanos);
             is_valid.then(|| json.text(&Timestamp { seconds, nanos }.to_string()))
         }
-        ("Duration", 2) => {
+        WellKnown::Duration => {
             let (seconds, nanos) = time()?;
             let is_valid = seconds.unsigned_abs() <= DURATION_SECONDS_MAX
                 && nanos.unsigned_abs() < NANOS_PER_SECOND.cast_unsigned();
             is_valid.then(|| json.text(&Duration { seconds, nanos }.to_string()))
         }
-        ("Decimal", 3) => {
+        WellKnown::Decimal => {
             let scale = usize::try_from(field(3)?.as_i32()?).ok()?;
             Some(json.decimal(field(1)?.as_bytes()?, scale))
         }
-        ("Value", 6) => {
+        WellKnown::Value => {
             let mut fields = message.fields();
             match (fields.next()?, fields.next()) {
                 ((field, _), None) if field.name() == "null_value" => Some(json.raw(b"null")),
@@ -74,12 +102,7 @@ fn well_known(message: &DynamicMessage, json: &mut Json<'_>) -> Option<Result<()
                 _ => None,
             }
         }
-        (name, 1) if name == "Struct" || name.ends_with("Value") => {
-            // An absent message of the wrapper's own type would be unwrapped forever.
-            let field = descriptor.get_field(1)?;
-            (!field.supports_presence()).then(|| write_field(message, &field, json))
-        }
-        _ => None,
+        WellKnown::Wrapper(field) => Some(write_field(message, &field, json)),
     }
 }
 

@@ -3,18 +3,19 @@
 
 mod avro;
 mod cache;
+mod encoding;
 mod protobuf;
 mod registry;
 
 use std::{collections::HashMap, iter, thread};
 
 use millrace_values::{Decoder, Framed, KeyOrValue, SchemaError, SchemaId, ValueError, load};
-use serde_json::json;
+use serde_json::{Value, json};
 
 const BYTES_MAX: usize = 1 << 20;
 
-/// Loads schema 1, which refers to all of `references` by their names.
-fn decoder(kind: &str, schema: &str, references: &[(&str, &str)]) -> Result<Decoder, SchemaError> {
+/// By their paths, for schema 1, which refers to all of `references` by their names.
+fn responses(kind: &str, schema: &str, references: &[(&str, &str)]) -> HashMap<String, Value> {
     let (mut responses, mut named) = (HashMap::new(), Vec::new());
     for (index, (name, text)) in references.iter().enumerate() {
         named.push(json!({ "name": name, "subject": "s", "version": index }));
@@ -25,6 +26,12 @@ fn decoder(kind: &str, schema: &str, references: &[(&str, &str)]) -> Result<Deco
     }
     let root = json!({ "schemaType": kind, "schema": schema, "references": named });
     responses.insert("/schemas/ids/1".to_owned(), root);
+    responses
+}
+
+/// Loads that schema.
+fn decoder(kind: &str, schema: &str, references: &[(&str, &str)]) -> Result<Decoder, SchemaError> {
+    let responses = responses(kind, schema, references);
     on_small_stack(|| {
         load(None, SchemaId::Number(1), |path| {
             Ok(Some(responses[path].to_string().into()))
