@@ -2,6 +2,7 @@
 
 use std::io;
 
+use bytestring::ByteString;
 use millrace_cluster::access::acl::Operation;
 use millrace_net::kafka::{errors::ResponseError, messages::AdminCommandRequest};
 use thiserror::Error;
@@ -17,11 +18,11 @@ pub enum CommandError {
     TooLong,
     #[error("this broker cannot read the command: {0}")]
     Unreadable(#[from] serde_json::Error),
-    #[error("Cluster authorization failed: an ACL must allow {wanted:?} on the cluster, see `millrace acl add --help`")]
+    #[error("{}", lacking("Cluster", *wanted))]
     ClusterDenied { wanted: Operation },
-    #[error("Topic authorization failed: an ACL must allow {wanted:?} on the topic, see `millrace acl add --help`")]
+    #[error("{}", lacking("Topic", *wanted))]
     TopicDenied { wanted: Operation },
-    #[error("Group authorization failed: an ACL must allow {wanted:?} on the group, see `millrace acl add --help`")]
+    #[error("{}", lacking("Group", *wanted))]
     GroupDenied { wanted: Operation },
     #[error("there is no such topic or partition")]
     UnknownTopic,
@@ -32,6 +33,26 @@ pub enum CommandError {
     /// A mirror, a restore or the cluster is not in the state for it.
     #[error("{reason}")]
     Refused { reason: String, is_passing: bool },
+}
+
+fn lacking(resource: &str, wanted: Operation) -> String {
+    let place = resource.to_lowercase();
+    format!(
+        "{resource} authorization failed: an ACL must allow {wanted:?} on the {place}, see `millrace acl add --help`"
+    )
+}
+
+/// If an error code is a denial, the message for a request that needs the right `wanted`.
+#[must_use]
+pub fn denial(code: i16, wanted: Operation) -> Option<ByteString> {
+    let resource = match ResponseError::from_code(code)? {
+        ResponseError::ClusterAuthorizationFailed => "Cluster",
+        ResponseError::TopicAuthorizationFailed => "Topic",
+        ResponseError::GroupAuthorizationFailed => "Group",
+        ResponseError::TransactionalIdAuthorizationFailed => "Transactional id",
+        _ => return None,
+    };
+    Some(lacking(resource, wanted).into())
 }
 
 impl CommandError {

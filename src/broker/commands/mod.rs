@@ -7,13 +7,14 @@
 mod error;
 
 use bytes::Bytes;
+pub use millrace_cluster::access::acl::Operation;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{AdminCommandRequest, AdminCommandResponse},
 };
 use serde::{Serialize, de::DeserializeOwned};
 
-pub use self::error::{CommandError, CommandFailure};
+pub use self::error::{CommandError, CommandFailure, denial};
 
 /// Bytes of a command's arguments. 10,000 names of topics fit.
 pub(crate) const ARGUMENTS_BYTES_MAX: usize = 3 << 20;

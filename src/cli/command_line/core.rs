@@ -18,6 +18,7 @@ use millrace_broker::kafka::{
     service::endpoints::ID_STEP,
 };
 use millrace_cli_common::requests::Cluster;
+use millrace_cli_common::requests::rights::{Operation, check_right};
 use millrace_client::requests::{ClientError, Connection, tell};
 use millrace_net::kafka::messages::{
     AlterReplicaLogDirsRequest, DescribeLogDirsRequest, DescribeLogDirsResponse,
@@ -187,7 +188,7 @@ fn log_dirs(
     topics: Option<Vec<DescribableLogDirTopic>>,
 ) -> Result<DescribeLogDirsResponse, ClientError> {
     let mut answer = connection.call(4, &DescribeLogDirsRequest { topics })?;
-    ClientError::check_about(&format!("broker {broker}"), answer.error_code, None)?;
+    check_right(&format!("broker {broker}"), answer.error_code, Operation::Describe)?;
     // Damaged replicas are listed again, in directories that are not cores.
     (answer.results).retain(|dir| dir.error_code == 0 || !dir.log_dir.contains(DAMAGED_DIR_SUFFIX));
     Ok(answer)
@@ -360,7 +361,7 @@ fn transfer(
     let request = AlterReplicaLogDirsRequest { dirs: vec![wanted] };
     let answer = cluster.broker(broker)?.call(2, &request)?;
     for result in answer.results.iter().flat_map(|t| &t.partitions) {
-        ClientError::check_about(&format!("{name} on broker {node}"), result.error_code, None)?;
+        check_right(&format!("{name} on broker {node}"), result.error_code, Operation::Alter)?;
     }
     let progress = ProgressLine::waiting(&format!("moving {name} to core {to}"));
     let (until, kept) = (Instant::now() + PATIENCE, (topic.to_string(), partition as u32));

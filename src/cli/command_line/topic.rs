@@ -195,7 +195,10 @@ struct Described {
     name: String,
     partitions: Vec<ShownPartition>,
     /// Settings that differ from the default.
-    settings: BTreeMap<String, Option<String>>,
+    settings: Option<BTreeMap<String, Option<String>>>,
+    /// Why the broker has refused the settings, and with them all that follows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    settings_hidden: Option<String>,
     /// `None` if the broker has no such setting.
     durability: Option<Promise>,
     /// Only for a tiered topic of Millrace.
@@ -445,7 +448,11 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
     let mut attempts = Attempts::new(offsets::ELECTION);
     let starts = offsets::list(cluster, &topic, &numbers, EARLIEST, &mut attempts)?;
     let ends = offsets::list(cluster, &topic, &numbers, LATEST, &mut attempts)?;
-    let settings = config::describe(cluster, ResourceKind::Topic, name)?;
+    let (settings, settings_hidden) = match config::describe(cluster, ResourceKind::Topic, name) {
+        // Whoever may read a topic may see its partitions, but its settings need a right of their own.
+        Err(ClientError::Refused(reason)) => (Vec::new(), Some(reason)),
+        settings => (settings?, None),
+    };
     // The table shows which partitions have no leader at all.
     let led = partitions.iter().filter(|p| p.leader_id >= 0);
     tell_of_missing_offsets(led.filter(|p| !ends.contains_key(&p.partition_index)).count());
@@ -470,15 +477,15 @@ fn describe(cluster: &mut Cluster, name: &str) -> Result<Described, ClientError>
         start_offset: starts.get(&p.partition_index).copied(),
         end_offset: ends.get(&p.partition_index).copied(),
     });
+    let changed = settings.into_iter().filter(|s| !s.is_default());
     Ok(Described {
         name: name.to_owned(),
         partitions: partition.collect(),
         durability,
         tiering,
         backup,
-        settings: (settings.into_iter().filter(|s| !s.is_default()))
-            .map(|s| (s.name, s.value))
-            .collect(),
+        settings: (settings_hidden.is_none()).then(|| changed.map(|s| (s.name, s.value)).collect()),
+        settings_hidden,
     })
 }
 
@@ -510,11 +517,10 @@ impl Described {
         let promise = (self.durability.iter()).map(|d| format!("durability {}: {}\n", d.level, d.promise));
         let tiering = self.tiering.iter().map(|tiering| format!("\n{}", tiering.to_text()));
         let backup = (self.backup.iter()).map(|backup| format!("\nbackup:\n{}", backup.to_text()));
+        let hidden = (self.settings_hidden.iter()).map(|reason| format!("the settings are not shown: {reason}\n"));
         table(head, &rows)
-            + &self
-                .settings
-                .iter()
-                .map(setting)
+            + &(self.settings.iter().flatten().map(setting))
+                .chain(hidden)
                 .chain(promise)
                 .chain(tiering)
                 .chain(backup)

@@ -3,6 +3,7 @@
 
 use std::io;
 
+use millrace_broker::commands::{Operation, denial};
 use millrace_client::{
     Error, ResponseError,
     consumer::ConsumeError,
@@ -28,7 +29,11 @@ pub(crate) fn explained(error: Error) -> ClientError {
                 "{about}: its members are no consumers, or share partitions neither by `range` nor by \
                  `cooperative-sticky`: read with another group, or with --share if it is a share group"
             ),
-            _ => format!("{about}: {}", explain(code, message.map(Into::into).as_ref())),
+            _ => {
+                // Read implies whatever else a consumer needs. `produce` words its own denials.
+                let message = message.map(Into::into).or_else(|| denial(code, Operation::Read));
+                format!("{about}: {}", explain(code, message.as_ref()))
+            }
         }),
         other => ClientError::Refused(other.to_string()),
     }

@@ -8,6 +8,7 @@ use std::collections::HashMap;
 
 use bytes::{Buf, Bytes};
 use bytestring::ByteString;
+use millrace_cli_common::requests::rights::{Operation, check_right};
 use millrace_cli_common::requests::{Cluster, attempts::Attempts, cluster::PATIENCE};
 use millrace_client::requests::{
     ClientError,
@@ -151,7 +152,7 @@ fn fetch(cluster: &mut Cluster, topic: &ByteString, partition: i32, offset: i64)
                     "{name} has no offset {offset}, so its retries are unknown"
                 )));
             }
-            ClientError::check_about(&name, found.error_code, None)?;
+            check_right(&name, found.error_code, Operation::Read)?;
             let records = found.records.unwrap_or_default();
             if !records.is_empty() || offset >= found.high_watermark {
                 return Ok(records);

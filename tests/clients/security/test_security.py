@@ -494,7 +494,7 @@ def test_users_may_do_what_acls_allow(make_broker, tmp_path):
     assert "orders-1" in run(broker, "topic", "list", *by_alice)
     for refused in [("topic", "create", "new"), ("topic", "delete", "orders-1"), ("user", "list"), ("acl", "list"),
                     ("config", "set", "topic", "orders-1", "retention.ms=1"), ("config", "get", "broker", 0)]:
-        assert "an ACL must allow it" in run(broker, *refused, *by_alice, code=1), refused
+        assert "an ACL must allow " in run(broker, *refused, *by_alice, code=1), refused
 
     run(broker, "topic", "create", "short-lived", *admin)
     run(broker, "acl", "add", "--user", "alice", "--topic", "short-lived", "--operation", "describe", *admin)

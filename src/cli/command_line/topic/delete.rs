@@ -1,6 +1,7 @@
 //! `millrace topic delete`, with its confirmation for internal topics.
 
 use bytestring::ByteString;
+use millrace_broker::commands::{Operation, denial};
 use millrace_broker::shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millrace_cli_common::requests::Cluster;
 use millrace_client::requests::{ClientError, Target};
@@ -25,7 +26,10 @@ pub(crate) fn delete(target: &Target, name: &str, is_confirmed: bool) -> Result<
         ..Default::default()
     };
     for topic in cluster.any().call(5, &request)?.responses {
-        ClientError::check_about(&format!("topic {name}"), topic.error_code, topic.error_message.as_ref())?;
+        let message = topic
+            .error_message
+            .or_else(|| denial(topic.error_code, Operation::Delete));
+        ClientError::check_about(&format!("topic {name}"), topic.error_code, message.as_ref())?;
     }
     Ok(())
 }

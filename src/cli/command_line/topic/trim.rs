@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytestring::ByteString;
+use millrace_broker::commands::{Operation, denial};
 use millrace_broker::host::clock::now_ms;
 use millrace_cli_common::requests::{
     Cluster,
@@ -212,7 +213,7 @@ fn cause(code: i16) -> Option<ByteString> {
             "the topic is a read-only copy of a mirror: trim its source, or run `millrace mirror promote`"
         }
         ResponseError::NotEnoughReplicas => "a mirror has frozen the topic: see `millrace mirror status`",
-        _ => return None,
+        _ => return denial(code, Operation::Delete),
     };
     Some(cause.into())
 }

@@ -7,6 +7,7 @@ pub mod attempts;
 pub mod cluster;
 pub mod committed;
 pub mod offsets;
+pub mod rights;
 pub mod transactions;
 
 pub use cluster::Cluster;

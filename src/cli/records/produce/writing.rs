@@ -7,6 +7,7 @@ use std::{
 };
 
 use bytestring::ByteString;
+use millrace_broker::commands::{CommandError, Operation};
 use millrace_cli_common::requests::{attempts::PAUSE, cluster::PATIENCE};
 use millrace_client::{
     Config, Delivery, Error, ProduceError, Producer, ProducerConfig, ResponseError,
@@ -195,11 +196,25 @@ fn failure_of(line: u64, error: Error) -> ClientError {
     }
 }
 
+const NO_WRITE: CommandError = CommandError::TopicDenied {
+    wanted: Operation::Write,
+};
+
+/// Whoever may write to no topic is also denied a producer id, which is the cluster's.
+fn is_denial(code: i16) -> bool {
+    use ResponseError::{ClusterAuthorizationFailed, TopicAuthorizationFailed};
+    matches!(
+        ResponseError::from_code(code),
+        Some(ClusterAuthorizationFailed | TopicAuthorizationFailed)
+    )
+}
+
 /// Rewords the producer's errors for the command.
 fn worded(error: Error) -> ClientError {
     use ProduceError as P;
     match error {
         Error::TimedOut { cause: Some(cause), .. } | Error::Produce(P::Fatal { cause }) => worded(*cause),
+        Error::Broker { code, about, .. } if is_denial(code) => ClientError::Refused(format!("{about}: {NO_WRITE}")),
         Error::Produce(P::UnknownPartition {
             topic,
             partition,
@@ -222,6 +237,9 @@ fn worded(error: Error) -> ClientError {
                 cause,
             },
         ) => match *cause {
+            Error::Broker { code, .. } if is_denial(code) => {
+                ClientError::Refused(format!("partition {partition} of topic {topic}: {NO_WRITE}"))
+            }
             Error::Broker { code, message, .. } => ClientError::Refused(format!(
                 "partition {partition} of topic {topic}: {}",
                 explain(code, message.map(Into::into).as_ref())
