@@ -26,10 +26,11 @@ OTHER_PATHS = sorted(set(re.findall(r'"(/[a-z/]+)" =>', (MONITORING / "lib.rs").
 HEALTH_CHECKS = ["/livez", "/readyz"]
 # It is in each name that the reader may not see.
 SECRET = "secret"
-# Values for the parameters that routes take. Any other parameter is left out.
+# Each route is asked with each of these names in each of these parameters, and with each of the further ones.
 NAMES = ["orders", "orders-value", f"{SECRET}-topic", f"{SECRET}-topic-value", f"{SECRET}-group", f"{SECRET}-user", "absent"]
 NAMING = ["name", "topic", "id", "group", "user"]
-FURTHER = {"partition": "0", "last": "5", "text": "e", "version": "1", "node": "1"}
+FURTHER = [{}, {"partition": "0", "last": "5"}, {"text": "e"}]
+UNNAMED = f"the parameter ({'|'.join(NAMING)}) is missing"
 
 
 def get(site, login, path, **query):
@@ -46,16 +47,12 @@ def get(site, login, path, **query):
 def walk(site, login):
     """The route, the query, the status and the text of each response, for each name that a route can be given."""
     for route in ROUTES:
-        queries = [{}] + [{parameter: name} for parameter in NAMING for name in NAMES]
-        for query in queries:
-            status, text = get(site, login, route, **query)
-            if "there is no parameter" in text:
-                continue
-            yield route, query, status, text
-            further = {name: value for name, value in FURTHER.items()
-                       if "there is no parameter" not in get(site, login, route, **query, **{name: value})[1]}
-            if further:
-                yield route, query | further, *get(site, login, route, **query, **further)
+        for named in [{}] + [{parameter: name} for parameter in NAMING for name in NAMES]:
+            for query in [named | further for further in FURTHER]:
+                status, text = get(site, login, route, **query)
+                yield route, query, status, text
+                if any(f'there is no parameter "{name}"' in text for name in named) or re.search(UNNAMED, text):
+                    break
 
 
 @pytest.fixture
@@ -90,14 +87,15 @@ def site(make_cluster, tmp_path, request):
     producer.init_transactions(60)
     for is_committed in [True, False]:
         producer.begin_transaction()
-        producer.produce("orders", "tea")
-        producer.produce(f"{SECRET}-topic", f"{SECRET}-record")
+        for partition in [0, 1]:
+            producer.produce("orders", "tea", partition=partition)
+            producer.produce(f"{SECRET}-topic", f"{SECRET}-record", partition=partition)
         assert producer.flush(60) == 0
         if is_committed:
             producer.commit_transaction(60)
     with contextlib.closing(Consumer(other | {"group.id": f"{SECRET}-group", "auto.offset.reset": "earliest"})) as member:
         member.subscribe(["orders", f"{SECRET}-topic"])
-        assert len(member.consume(2, 60)) == 2
+        assert len(member.consume(4, 60)) == 4
         member.commit(asynchronous=False)
         yield types.SimpleNamespace(cluster=cluster, broker=broker, port=port, admin=admin)
 
@@ -168,7 +166,7 @@ def test_a_reader_finds_the_topic_and_its_records(site):
         page.get_by_role("link", name="Topics").click()
         expect(tab.column("Topic")).to_have_text(["orders"])
         tab.open("#/topic/records?name=orders")
-        expect(page.locator(".record .value")).to_have_text(["tea", "tea"])
+        expect(page.locator(".record .value")).to_have_text(["tea"] * 4)
         assert tab.errors == []
         tab.open("#/cores")
         expect(page.locator(".notice.bad")).to_have_text("An ACL must allow User:reader to describe the cluster.")
