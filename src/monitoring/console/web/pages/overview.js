@@ -177,7 +177,7 @@ export async function overviewPage(_query, signal) {
     setAside(cluster.set_aside),
     totals(cluster),
     charts(history && [throughputChart(history), latencyChart(history, 'produce')],
-      groups.rows && lagChart('Lag of all groups', 'cluster', groups)),
+      groups.rows && (history || groups.total > 0) && lagChart('Lag of all groups', 'cluster', groups)),
     section('Nodes', table(nodeColumns(cluster), cluster.nodes, node => node.id)),
     lagging.length > 0 && section('Groups with the most lag', table(GROUP_COLUMNS, lagging, group => group.id)),
     history && charts(recordsChart(history), latencyChart(history, 'fetch'), requestsChart(history)),

@@ -11,6 +11,7 @@ import {
 } from '../ui/widgets.js'
 import { clientList, getClients } from './clients.js'
 import { getGroups, groupList } from './groups.js'
+import { hotKeysSection } from './hot_keys.js'
 import { uploadLag } from './topics.js'
 
 /** @import { Page, View } from '../console.js' */
@@ -192,6 +193,7 @@ export async function topicPage(query, signal) {
       ...hasUploads ? uploads : [],
     ]),
     charts(throughputChart(history), recordsChart(history)),
+    hotKeysSection(topic),
     panel(list({
       query, response: topic, noun: 'partition', key: row => row.partition, defaultSort: 'partition',
       filter: hasUploads ? 'number, offline or problem' : 'number, offline or under-replicated',

@@ -95,7 +95,7 @@ export async function topicsPage(query, signal) {
     query, response, noun: 'topic', filter: 'name', columns, key: row => row.name, defaultSort: 'name',
     choices: [
       { parameter: 'internal', label: 'Internal topics', texts: { '': 'All topics', false: 'No internal topics' } },
-      { parameter: 'affected', label: 'Health', texts: { '': 'Any health', true: 'Offline or under-replicated' } },
+      { parameter: 'affected', label: 'Health', texts: { '': 'Any health', true: 'Affected' } },
     ],
     none: noTopics(response.is_restricted),
   })
