@@ -434,6 +434,7 @@ define_broker_settings! {
             errors_deadletterqueue_auto_create_topics_enable: bool =
                 "errors.deadletterqueue.auto.create.topics.enable", Bool, "false";
             /// Prefix that the names of dead-letter topics must have. If empty, any name is allowed.
+            /// Unless this is set, the default may also follow a dot, as in `fraud.dlq.jobs`.
             errors_deadletterqueue_topic_name_prefix: String =
                 "errors.deadletterqueue.topic.name.prefix", Text, "dlq.";
             /// Number of partitions of `__share_group_state`. It cannot change once the topic

@@ -1,6 +1,8 @@
 //! The table of the settings that a group can have.
 
-use millrace_cluster::{controller::topics::check_name, group::settings::OffsetReset};
+use millrace_cluster::{
+    access::letter_topics::CopiedTopics, controller::topics::check_name, group::settings::OffsetReset,
+};
 
 use super::{
     entries::INT,
@@ -12,6 +14,8 @@ use super::{
 pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 /// The group setting with which dead letters have their records' keys and values.
 pub const DEAD_LETTER_COPY: &str = "errors.deadletterqueue.copy.record.enable";
+/// The group setting that lists the topics whose records are copied even without [`DEAD_LETTER_COPY`].
+pub const DEAD_LETTER_SOURCES: &str = "errors.deadletterqueue.copy.topics";
 pub(super) const OFFSET_RESET: &str = "share.auto.offset.reset";
 pub(super) const STANDBYS: &str = "streams.num.standby.replicas";
 /// The broker setting with the maximum of [`STANDBYS`].
@@ -73,6 +77,10 @@ pub(super) const GROUP: &[SettingRow] = entries! {
         /// Copies the record's key and value into its dead letter in the topic that the group names.
         /// Setting it needs Read on all topics, because the group may read any of them.
         "errors.deadletterqueue.copy.record.enable", Bool, "false";
+        /// Copies only the records of these topics: names, or prefixes that end with `*`, separated
+        /// by commas. Setting it needs Read on these topics only. It has no effect while
+        /// `errors.deadletterqueue.copy.record.enable` copies all.
+        "errors.deadletterqueue.copy.topics", Text, "";
         /// A member that sends no heartbeat for this long is removed.
         "share.session.timeout.ms", Int(1, INT), "45000", default in "group.share.session.timeout.ms";
         /// Time between heartbeats. It must be less than the session timeout. While the group
@@ -135,6 +143,16 @@ pub(super) fn bounds_of(entry: &SettingRow) -> Option<[String; 2]> {
     has_bounds.then(|| ["min", "max"].map(|bound| format!("group.{group_type}.{bound}.{rest}")))
 }
 
+fn check_copied(topics: CopiedTopics<'_>) -> Result<(), String> {
+    match topics {
+        CopiedTopics::Prefixed("") => Ok(()),
+        CopiedTopics::Named(text) | CopiedTopics::Prefixed(text) if text.starts_with("__") => {
+            Err("names that begin with __ are for internal topics".into())
+        }
+        CopiedTopics::Named(text) | CopiedTopics::Prefixed(text) => check_name(text).map_err(|error| error.to_string()),
+    }
+}
+
 /// Fails with what is expected if a value breaks a rule that the setting's type cannot express.
 pub(super) fn check_text(name: &str, value: &str) -> Result<(), String> {
     match name {
@@ -143,6 +161,7 @@ pub(super) fn check_text(name: &str, value: &str) -> Result<(), String> {
         }
         DEAD_LETTER_TOPIC if value.starts_with("__") => Err("names that begin with __ are for internal topics".into()),
         DEAD_LETTER_TOPIC if !value.is_empty() => check_name(value).map_err(|error| error.to_string()),
+        DEAD_LETTER_SOURCES => CopiedTopics::all_in(value).try_for_each(check_copied),
         "group.consumer.assignors" if value.is_empty() => Err("at least one assignor is needed".into()),
         _ => Ok(()),
     }

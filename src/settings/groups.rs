@@ -10,18 +10,22 @@ use millrace_cluster::{
             ShareSettings, StreamsSettings,
         },
     },
-    metadata::{Entries, Image, NodeId},
+    metadata::{Entries, Image, NodeId, SAFE_DEFAULTS_LEVEL},
     share::partition::Waits,
 };
 
 use super::{
     choices::{GroupAssignor, GroupMigration},
     dynamic::dynamic_value,
-    group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC, OFFSET_RESET, STANDBYS, STANDBYS_MAX, bounds_of},
+    group_entries::{
+        DEAD_LETTER_COPY, DEAD_LETTER_SOURCES, DEAD_LETTER_TOPIC, OFFSET_RESET, STANDBYS, STANDBYS_MAX, bounds_of,
+    },
     static_settings::StaticSettings,
     tables::{Scope, SettingRow, find_group_setting},
     value::{self, Value},
 };
+
+const LETTERS_PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
 
 /// Session timeout and heartbeat interval of each type of group.
 const TIMINGS: [[&str; 2]; 3] = [
@@ -84,14 +88,32 @@ impl<'a> GroupSources<'a> {
                 },
                 renew_acknowledge_enable: self.read("share.renew.acknowledge.enable"),
                 dead_letters: dead_letters.map(|topic| DeadLetterSettings {
+                    topic_prefix: self.letters_prefix(&topic).to_owned(),
                     topic,
                     copy_record: self.read(DEAD_LETTER_COPY),
                     auto_create_topic: broker.errors_deadletterqueue_auto_create_topics_enable,
-                    topic_prefix: broker.errors_deadletterqueue_topic_name_prefix,
                 }),
             },
             waits: self.waits(),
             streams: Arc::new(self.streams()),
+        }
+    }
+
+    /// Whether the broker's prefix for dead-letter topics may follow a dot. A team's rights end at its own prefix, so it
+    /// could not use `dlq.` otherwise. A prefix that an operator has chosen holds to the letter.
+    fn nests_letters_prefix(self) -> bool {
+        self.image.feature_level >= SAFE_DEFAULTS_LEVEL && !self.given.is_set(LETTERS_PREFIX)
+    }
+
+    /// What a dead-letter topic of this name must begin with.
+    fn letters_prefix<'t>(self, topic: &'t str) -> &'t str
+    where
+        'a: 't,
+    {
+        let prefix = self.of_broker(LETTERS_PREFIX);
+        match topic.find(&format!(".{prefix}")) {
+            Some(dot) if self.nests_letters_prefix() => &topic[..dot + 1 + prefix.len()],
+            _ => prefix,
         }
     }
 
@@ -157,10 +179,19 @@ impl<'a> GroupSources<'a> {
             if entry.name == STANDBYS && !value.parse().is_ok_and(|count: usize| count <= standbys_max) {
                 return Err(format!("{STANDBYS} must be at most {standbys_max} ({STANDBYS_MAX})"));
             }
-            let prefix = self.of_broker("errors.deadletterqueue.topic.name.prefix");
+            let prefix = self.letters_prefix(value);
             if entry.name == DEAD_LETTER_TOPIC && !value.is_empty() && !value.starts_with(prefix) {
+                let nested =
+                    (self.nests_letters_prefix()).then(|| format!(", or have that after a dot: team.{prefix}jobs"));
                 return Err(format!(
-                    "{DEAD_LETTER_TOPIC} must begin with {prefix:?} ({DEAD_LETTER_TOPIC}.prefix of the broker)"
+                    "{DEAD_LETTER_TOPIC} must begin with {prefix:?} ({LETTERS_PREFIX} of the broker){}",
+                    nested.unwrap_or_default()
+                ));
+            }
+            if entry.name == DEAD_LETTER_SOURCES && self.image.feature_level < SAFE_DEFAULTS_LEVEL {
+                return Err(format!(
+                    "{DEAD_LETTER_SOURCES} needs feature level {SAFE_DEFAULTS_LEVEL}: upgrade all nodes, and run \
+                     `millrace cluster upgrade`"
                 ));
             }
         }

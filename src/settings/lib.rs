@@ -64,7 +64,7 @@ pub use cpu_list::SHARD_CPUS;
 pub use dynamic::dynamic_value;
 pub use entries::{BrokerSettings, MEMORY_MIN};
 pub use errors::{ConfigError, Origin};
-pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
+pub use group_entries::{DEAD_LETTER_COPY, DEAD_LETTER_SOURCES, DEAD_LETTER_TOPIC};
 pub use groups::GroupSources;
 pub use kerberos::KerberosSettings;
 pub use millrace_net::settings::stores::StoreError;

@@ -33,3 +33,28 @@ pub fn is_own_topic(topic: &str) -> bool {
 pub fn origin(topic: &str) -> Option<&str> {
     Some(topic.trim_start_matches(NAME_PREFIX)).filter(|source| !source.starts_with(HASH_PREFIX))
 }
+
+/// An element of a group's list of the topics whose records are copied into the dead-letter topic that it names.
+/// Whoever sets the list must be allowed to read them all.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum CopiedTopics<'a> {
+    Named(&'a str),
+    Prefixed(&'a str),
+}
+
+impl<'a> CopiedTopics<'a> {
+    /// The elements of a list such as `orders, fraud.*`.
+    pub fn all_in(list: &'a str) -> impl Iterator<Item = Self> {
+        let elements = list.split(',').map(str::trim).filter(|element| !element.is_empty());
+        elements.map(|element| element.strip_suffix('*').map_or(Self::Named(element), Self::Prefixed))
+    }
+
+    /// Whether the records of a topic are copied. As in the ACLs, own dead letters count as their [`origin`].
+    #[must_use]
+    pub fn include(self, topic: &str) -> bool {
+        origin(topic).is_some_and(|origin| match self {
+            Self::Named(name) => origin == name,
+            Self::Prefixed(prefix) => origin.starts_with(prefix),
+        })
+    }
+}

@@ -3,10 +3,13 @@
 //! Brokers write dead letters without a principal. So a client that configures dead letters needs
 //! the permissions for those reads and writes, which Kafka does not require.
 
-use std::cell::OnceCell;
+use std::{cell::OnceCell, collections::BTreeSet};
 
 use bytestring::ByteString;
-use millrace_cluster::access::acl::{Operation, ResourceType};
+use millrace_cluster::access::{
+    acl::{Operation, PatternType, ResourceType},
+    letter_topics::CopiedTopics,
+};
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -16,7 +19,7 @@ use millrace_net::kafka::{
         incremental_alter_configs::{self, AlterConfigsResource, AlterableConfig},
     },
 };
-use millrace_settings::{DEAD_LETTER_COPY, DEAD_LETTER_TOPIC};
+use millrace_settings::{DEAD_LETTER_COPY, DEAD_LETTER_SOURCES, DEAD_LETTER_TOPIC};
 
 use super::{Ask, CLUSTER_DENIED, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, message};
 use crate::kafka::common::configs::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
@@ -52,17 +55,20 @@ fn take_failing<T>(resources: &mut Vec<T>, check: impl Fn(&T) -> Result<(), Deni
     denied
 }
 
+/// The settings of a group that are authorized together.
+const OF_DEAD_LETTERS: [&str; 3] = [DEAD_LETTER_TOPIC, DEAD_LETTER_COPY, DEAD_LETTER_SOURCES];
+
 /// Authorizes the changes of one request.
 struct Changes<'a> {
     ask: &'a Ask,
-    /// Cached, because computing it scans every topic and ACL.
-    reads_all_topics: OnceCell<bool>,
+    /// Cached, because computing it scans every ACL.
+    unreadable: OnceCell<BTreeSet<String>>,
 }
 
 impl<'a> Changes<'a> {
     fn new(ask: &'a Ask) -> Self {
-        let reads_all_topics = OnceCell::new();
-        Self { ask, reads_all_topics }
+        let unreadable = OnceCell::new();
+        Self { ask, unreadable }
     }
 
     /// Authorizes a change of one resource. `new` returns a setting's new value, which is empty if
@@ -75,7 +81,7 @@ impl<'a> Changes<'a> {
         }
         let view = ask.shard.view();
         let own = view.image.group_configs(name);
-        let [(topic, is_new_topic), (copy, is_new_copy)] = [DEAD_LETTER_TOPIC, DEAD_LETTER_COPY].map(|setting| {
+        let [(topic, is_new_topic), (copy, is_new_copy), (sources, are_new_sources)] = OF_DEAD_LETTERS.map(|setting| {
             let old = own.and_then(|own| own.get(setting)).map_or("", String::as_str);
             let value = new(setting).map_or(old, str::trim);
             (value, value != old)
@@ -85,45 +91,74 @@ impl<'a> Changes<'a> {
             ask.topic(Operation::Write, topic)
                 && (view.image.topic(topic).is_some() || ask.topic_or_cluster(Operation::Create, topic))
         };
-        if is_new_topic && !topic.is_empty() && !may_write() {
+        let names_topic = is_new_topic && !topic.is_empty();
+        if names_topic && !may_write() {
             return denied("Naming a dead-letter topic needs Write on it, and Create if it does not exist.");
         }
         // Checked even if no dead-letter topic is set, because another request may be setting one.
-        let starts_copying = copy.eq_ignore_ascii_case("true") && (is_new_copy || is_new_topic && !topic.is_empty());
-        if starts_copying && !(ask.topic(Operation::Read, "*") && self.reads_all_topics()) {
-            return denied("Copying records to a dead-letter topic needs Read on all topics.");
+        let starts_copying = copy.eq_ignore_ascii_case("true") && (is_new_copy || names_topic);
+        if starts_copying && !(ask.topic(Operation::Read, "*") && self.reads_all_with("")) {
+            return denied(
+                "Copying the records of any topic to a dead-letter topic needs Read on all topics. Instead, list those \
+                 that you may read in errors.deadletterqueue.copy.topics, such as team.*",
+            );
+        }
+        if (are_new_sources || names_topic) && !CopiedTopics::all_in(sources).all(|topics| self.reads(topics)) {
+            return denied(
+                "Copying records to a dead-letter topic needs Read on all that errors.deadletterqueue.copy.topics \
+                 lists. For a prefix, that includes the topics that do not exist yet.",
+            );
         }
         Ok(())
     }
 
-    fn reads_all_topics(&self) -> bool {
-        let reads = |name: &str| self.ask.may_without_audit(Operation::Read, ResourceType::Topic, name);
-        let view = self.ask.shard.view();
-        // An ACL may name topics that do not exist yet.
-        let of_acls = view
-            .image
-            .acls()
-            .iter()
-            .filter(|acl| acl.resource == ResourceType::Topic);
-        let mut names = (view.image.topics().map(|topic| &topic.name)).chain(of_acls.map(|acl| &acl.name));
-        *(self.reads_all_topics).get_or_init(|| reads("*") && names.all(|name| reads(name)))
+    fn reads(&self, topics: CopiedTopics<'_>) -> bool {
+        match topics {
+            CopiedTopics::Named(name) => self.may_read(name),
+            CopiedTopics::Prefixed(prefix) => self.reads_all_with(prefix),
+        }
     }
 
-    /// If a request changes only one of the two dead-letter settings, adds the other with the value
-    /// that was authorized. Otherwise a concurrent request could change that one first, and the
-    /// pair would copy records that this client may not read.
+    fn may_read(&self, name: &str) -> bool {
+        self.ask.may_without_audit(Operation::Read, ResourceType::Topic, name)
+    }
+
+    /// Whether the client may read every topic that has or will have this prefix. The right to a name can differ from
+    /// that to the rest of its prefix only where an ACL names it, or a longer prefix of it.
+    fn reads_all_with(&self, prefix: &str) -> bool {
+        // No literal ACL is meant for such a name, so only prefixes and wildcards decide on it.
+        let any_with = |prefix: &str| format!("{prefix}\0");
+        let unreadable = self.unreadable.get_or_init(|| {
+            let view = self.ask.shard.view();
+            let of_topics = view
+                .image
+                .acls()
+                .iter()
+                .filter(|acl| acl.resource == ResourceType::Topic);
+            let names = of_topics.map(|acl| match acl.pattern {
+                PatternType::Literal => acl.name.clone(),
+                PatternType::Prefixed => any_with(&acl.name),
+            });
+            let mut names = BTreeSet::from_iter(names);
+            names.retain(|name| !self.may_read(name));
+            names
+        });
+        let next_unreadable = unreadable.range(prefix.to_owned()..).next();
+        self.may_read(&any_with(prefix)) && !next_unreadable.is_some_and(|name| name.starts_with(prefix))
+    }
+
+    /// If a request changes only some of the dead-letter settings, adds the others with the values
+    /// that were authorized. Otherwise a concurrent request could change those first, and together
+    /// they would copy records that this client may not read.
     fn complete(&self, resource: &mut AlterConfigsResource) {
         let names = |setting: &&str| resource.configs.iter().any(|config| config.name == **setting);
-        let missing: Vec<&str> = [DEAD_LETTER_TOPIC, DEAD_LETTER_COPY]
-            .into_iter()
-            .filter(|s| !names(s))
-            .collect();
+        let missing = Vec::from_iter(OF_DEAD_LETTERS.into_iter().filter(|setting| !names(setting)));
         let is_judged = resource.resource_type == GROUP && self.ask.shard.authorizer().is_on;
-        if let [other] = missing[..]
-            && is_judged
-            && !self.reads_all_topics()
-        {
-            let view = self.ask.shard.view();
+        if !is_judged || missing.len() == OF_DEAD_LETTERS.len() || self.reads_all_with("") {
+            return;
+        }
+        let view = self.ask.shard.view();
+        for other in missing {
             let value = (view.image.group_configs(&resource.resource_name)).and_then(|own| own.get(other));
             resource.configs.push(AlterableConfig {
                 name: other.into(),

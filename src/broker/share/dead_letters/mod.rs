@@ -15,13 +15,13 @@ use std::{cell::OnceCell, rc::Rc, time::Duration};
 
 use bytes::Bytes;
 use millrace_cluster::{
-    access::letter_topics,
+    access::letter_topics::{self, CopiedTopics},
     controller::topics::NewTopic,
     metadata::{SAFE_DEFAULTS_LEVEL, mirror::WriteGuard, record::decode},
     share::dead_letters::{self, ACCEPTS, Appended, DeadLetterError, Letters, Undelivered},
 };
 use millrace_engine::{LeaderEpoch, PartitionKey, sync::Budget};
-use millrace_settings::CleanupPolicy;
+use millrace_settings::{CleanupPolicy, DEAD_LETTER_SOURCES};
 
 use self::{
     draft::{Draft, Pushed},
@@ -198,6 +198,8 @@ impl<P: Platform> DeadLetters<P> {
         let settings = context.group_settings(sender.group);
         // A letter in its own source would be delivered to the group, and could cause another.
         let named = (settings.share.dead_letters.as_ref()).filter(|named| named.topic != sender.source);
+        // Before any wait: the list was authorized together with this destination.
+        let copies = named.map_or(keeps, |named| named.copy_record || self.lists_source(sender));
         let to = match named {
             Some(named) => {
                 dead_letters::check_name(&named.topic, &named.topic_prefix, &sender.source)?;
@@ -206,7 +208,6 @@ impl<P: Platform> DeadLetters<P> {
             }
             None => self.own_destination(sender).await?,
         };
-        let copies = named.map_or(keeps, |named| named.copy_record);
 
         // Room for a batch of letters, and one of pieces.
         let mut memory = self.sending.acquire(2 * PAYLOAD_MAX as u64).await;
@@ -231,6 +232,13 @@ impl<P: Platform> DeadLetters<P> {
             Err(refusal @ DeadLetterError::Refused { .. }) => Ok((taken, Some(refusal))),
             other => other.map(|()| (taken, None)),
         }
+    }
+
+    /// Whether the group lists the source among the topics whose records are copied.
+    fn lists_source(&self, sender: &Sender<'_>) -> bool {
+        let view = self.replication.context.view();
+        let list = (view.image.group_configs(sender.group)).and_then(|own| own.get(DEAD_LETTER_SOURCES));
+        list.is_some_and(|list| CopiedTopics::all_in(list).any(|topics| topics.include(&sender.source)))
     }
 
     /// Has a partition's leader commit a batch.
