@@ -1,5 +1,7 @@
 //! The command line.
 
+mod help;
+
 use std::{
     fmt::Display,
     fs::{self, OpenOptions},
@@ -10,7 +12,7 @@ use std::{
     process::{self, ExitCode},
 };
 
-use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use millrace_broker::{
     host::{doctor, memory},
     logging::{self, AuditFile},
@@ -35,6 +37,7 @@ use millrace_cli::{
         produce::Produce,
         profile::Profile,
         quota::Quota,
+        rule::RuleCommand,
         schema::Schema,
         set_aside::SetAside,
         support_bundle::SupportBundle,
@@ -68,6 +71,7 @@ struct Cli {
     command: Command,
 }
 
+// Each command also needs a heading in `help.rs`.
 #[derive(Subcommand)]
 enum Command {
     /// Runs a broker.
@@ -145,6 +149,9 @@ enum Command {
     /// Limits how fast users and client ids may produce and consume.
     #[command(subcommand)]
     Quota(Quota),
+    /// Limits the partitions, replicas, durability and bytes of the topics with a prefix.
+    #[command(subcommand)]
+    Rule(RuleCommand),
     /// Makes certificates for clients' connections.
     #[command(subcommand)]
     Cert(Cert),
@@ -284,7 +291,9 @@ fn main() -> ExitCode {
     if let Some(exit_code) = kafka_tools::run_by_name() {
         return exit_code;
     }
-    let cli = Cli::try_parse().unwrap_or_else(|error| {
+    let matches = help::with_headings(Cli::command()).try_get_matches();
+    let parsed = matches.and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches));
+    let cli = parsed.unwrap_or_else(|error| {
         tell_usage(&error);
         process::exit(error.exit_code())
     });
@@ -356,6 +365,7 @@ fn main() -> ExitCode {
             Err(error) => fail(error),
         },
         Command::Quota(quota) => finish(quota.run()),
+        Command::Rule(rule) => finish(rule.run()),
         Command::SetAside(command) => finish(command.run()),
         Command::Config(config) => finish(config.run()),
         Command::Cluster(cluster) => match cluster.run() {

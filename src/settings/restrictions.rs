@@ -7,15 +7,17 @@ use millrace_net::settings::{
 };
 
 const NO_POLICY: &str = "Java classes cannot be loaded, so the policy would not be enforced";
+const USE_RULES: &str = "Java classes cannot be loaded, so the policy would not be enforced: remove it, and limit the \
+                         partitions, replicas, durability and bytes of topics with `millrace rule set`";
 const OF_BROKERS: &[Restriction] = &[
-    ("alter.config.policy.class.name", &[], NO_POLICY),
+    ("alter.config.policy.class.name", &[], USE_RULES),
     ("client.quota.callback.class", &[], NO_POLICY),
     (
         "cordoned.log.dirs",
         &[],
         "use `millrace cluster drain` to keep new replicas away from a node",
     ),
-    ("create.topic.policy.class.name", &[], NO_POLICY),
+    ("create.topic.policy.class.name", &[], USE_RULES),
     (
         "max.connection.creation.rate",
         &["2147483647"],

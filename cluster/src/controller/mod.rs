@@ -6,7 +6,7 @@
 //! and fenced, upon which [`leadership`] chooses leaders and the ISR; [`failed_replicas`] are led by
 //! others and filled again. [`cluster_defaults`] apply to all topics at once. [`members`] says who
 //! is in the metadata quorum, and [`size`] limits one change. Brokers with [`slow_disks`] hand over.
-//! [`deletions`] of records and [`unproven`] elections are decided here too.
+//! [`deletions`] of records and [`unproven`] elections are decided here too. [`rules`] bound the topics of a prefix.
 
 pub mod access;
 pub mod added_partitions;
@@ -25,6 +25,7 @@ pub mod load;
 pub mod members;
 pub mod reassign;
 pub mod registry_topic;
+pub mod rules;
 pub mod safe_defaults;
 pub mod size;
 pub mod slow_disks;

@@ -16,6 +16,7 @@ use super::{
     mirror::Mirrored,
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
     rows::{self, Codec, Row, RowKind},
+    rules::{self, Rule, Rules, SizeDefaults, SizeSettings, Usage},
     skip::{self, Skip},
     tier::Catalogs,
     unclean,
@@ -116,6 +117,7 @@ pub struct Image {
     facts: facts::Table,
     pins: OrdMap<Uuid, Vec<u32>>,
     closed: OrdSet<Uuid>,
+    rules: Rules,
 }
 
 impl Image {
@@ -296,6 +298,30 @@ impl Image {
         &self.quotas
     }
 
+    /// The rules for prefixes of topic names.
+    #[must_use]
+    pub fn rules(&self) -> &Rules {
+        &self.rules
+    }
+
+    /// The topics to which a rule for this prefix applies, by name.
+    pub fn ruled_topics(&self, prefix: &str) -> impl Iterator<Item = &Arc<TopicImage>> {
+        let later = self.names.range(Arc::<str>::from(prefix)..);
+        let with_prefix = later.take_while(move |(name, _)| name.starts_with(prefix));
+        (with_prefix.filter(|(name, _)| !rules::is_exempt(name))).map(|(_, id)| &self.by_id[id])
+    }
+
+    /// What one partition of a topic may keep; `None` if that has no bound.
+    #[must_use]
+    pub fn partition_bytes(&self, topic: &str, defaults: SizeDefaults) -> Option<u128> {
+        self.size_settings(topic).partition_bytes(defaults)
+    }
+
+    fn size_settings(&self, topic: &str) -> SizeSettings {
+        let own = self.configs.entries(&ConfigResource::Topic(topic.into()));
+        SizeSettings::of(own.map(|own| &**own))
+    }
+
     /// The topics that belong to mirrors.
     #[must_use]
     pub fn mirrored(&self) -> &Mirrored {
@@ -388,6 +414,8 @@ impl Image {
             Row::Skip(skip) => self.facts.note_skip(skip),
             Row::Closed(id, true) => _ = self.closed.insert(id),
             Row::Closed(id, false) => _ = self.closed.remove(&id),
+            Row::Rule(prefix, Some(rule)) => self.set_rule(&prefix, rule),
+            Row::Rule(prefix, None) => self.rules.remove(&prefix),
             Row::Catalog(key, catalog) => {
                 self.catalogs.set(key, catalog);
                 delta.note(key);
@@ -412,6 +440,23 @@ impl Image {
                     note_all(topic, delta);
                 }
             }
+        }
+    }
+
+    fn set_rule(&mut self, prefix: &str, rule: Rule) {
+        let mut usage = Usage::default();
+        for topic in self.ruled_topics(prefix) {
+            usage.add(self.size_settings(&topic.name), topic.partitions.len());
+        }
+        self.rules.insert(prefix, rule, usage);
+    }
+
+    /// Adds partitions of a topic to the usage of its rules, or subtracts them, with the settings that it has now.
+    fn count_for_rules(&mut self, topic: &Uuid, partitions: usize, count: fn(&mut Usage, SizeSettings, usize)) {
+        if let Some(topic) = self.by_id.get(topic).filter(|_| !self.rules.is_empty()) {
+            let settings = self.size_settings(&topic.name);
+            self.rules
+                .count(&topic.name, |usage| count(usage, settings, partitions));
         }
     }
 
@@ -458,14 +503,7 @@ impl Image {
                 state,
             } => self.set_partition(Uuid::from_bytes(*topic), *partition, state, delta),
             MetadataRecord::RemoveTopic { id } => self.remove_topic(&Uuid::from_bytes(*id), delta),
-            MetadataRecord::Config { resource, name, value } => {
-                self.configs.set(resource, name, value.as_ref());
-                if let ConfigResource::Topic(name) = resource
-                    && let Some(topic) = self.topic(name)
-                {
-                    note_all(topic, delta);
-                }
-            }
+            MetadataRecord::Config { resource, name, value } => self.set_config(resource, name, value.as_ref(), delta),
             MetadataRecord::Cluster { id } => self.cluster_id.clone_from(id),
             MetadataRecord::Broker(registration) => {
                 let node = registration.node;
@@ -515,6 +553,24 @@ impl Image {
                 }
             }
             MetadataRecord::DecoySecret { secret } => self.decoy_secret = Some(*secret),
+        }
+    }
+
+    fn set_config(&mut self, resource: &ConfigResource, name: &str, value: Option<&String>, delta: &mut Delta) {
+        let topic = match resource {
+            ConfigResource::Topic(topic) => self.topic(topic).cloned(),
+            ConfigResource::Broker(_) | ConfigResource::Group(_) => None,
+        };
+        let resized = topic.as_ref().filter(|_| SizeSettings::has(name));
+        if let Some(topic) = resized {
+            self.count_for_rules(&topic.id, topic.partitions.len(), Usage::subtract);
+        }
+        self.configs.set(resource, name, value);
+        if let Some(topic) = resized {
+            self.count_for_rules(&topic.id, topic.partitions.len(), Usage::add);
+        }
+        if let Some(topic) = &topic {
+            note_all(topic, delta);
         }
     }
 
@@ -575,11 +631,15 @@ impl Image {
             None => {
                 topic.partitions.push(state.clone());
                 self.partition_count += 1;
+                let id = topic.id;
+                self.count_for_rules(&id, 1, Usage::add);
             }
         }
     }
 
     fn remove_topic(&mut self, id: &Uuid, delta: &mut Delta) {
+        let partitions = self.by_id.get(id).map_or(0, |topic| topic.partitions.len());
+        self.count_for_rules(id, partitions, Usage::subtract);
         if let Some(topic) = self.by_id.remove(id) {
             note_all(&topic, delta);
             self.names.remove(topic.name.as_str());

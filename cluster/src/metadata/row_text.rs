@@ -15,6 +15,7 @@ use super::{
     node_id::NodeId,
     points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
     restore::{Access, Origin, RestoredTopic, TopicOrigin},
+    rules::Rule,
     skip::Tip,
     tier::{Catalog, ObjectId, Role, TierPart},
 };
@@ -65,9 +66,8 @@ codecs! {
     () => |_nothing| String::new(), |text| text.is_empty().then_some(());
     bool, u32, u64, i64, usize, String => |value| value.to_string(), |text| text.parse().ok();
     NodeId, LeaderEpoch => |value| value.0.to_string(), |text| text.parse().ok().map(Self);
-    DelegationToken, DeletedTopic, Link, Missing, Moved, Origin, QuotaEntity, RestoredTopic, TopicOrigin, Vec<i64>,
-    Vec<u32>,
-    Vec<(i32, i64)> =>
+    DelegationToken, DeletedTopic, Link, Missing, Moved, Origin, QuotaEntity, RestoredTopic, Rule, TopicOrigin,
+    Vec<i64>, Vec<u32>, Vec<(i32, i64)> =>
         |value| serde_json::to_string(value).expect("texts and numbers are JSON"),
         |text| serde_json::from_str(text).ok();
     Vec<String> => |ids| ids.join(","), |text| Some(text.split(',').map(str::to_owned).collect());

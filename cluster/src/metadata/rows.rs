@@ -36,6 +36,7 @@ use super::{
     points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
     record::{ConfigResource, DecodeError, MetadataRecord},
     restore::{Access, Origin, RestoredTopic, TopicOrigin},
+    rules::Rule,
     skip::{Skip, Tip},
     tier::Catalog,
 };
@@ -100,6 +101,8 @@ kinds! {
     pub REQUEST_TIME: <(), QuotaEntity, u64> = "cluster/request.time", "";
     /// A delegation token, by its id. From feature level 23 on.
     pub DELEGATION_TOKEN: <(), String, DelegationToken> = "cluster/tokens", "";
+    /// The rule for the topics with a prefix, by that prefix. From feature level 25 on.
+    pub RULE: <(), String, Rule> = "cluster/rules", "";
 
     /// The hash of a deleted topic's name (`controller/topics.rs`). From feature level 25 on.
     pub USED_NAME: <(), u32, True> = "groups/used.names", "";
@@ -295,6 +298,7 @@ pub(super) enum Row {
     Mirror(Uuid, Option<String>),
     Pin(Uuid, Option<Vec<u32>>),
     Closed(Uuid, bool),
+    Rule(String, Option<Rule>),
     /// It is parsed each time that it is read.
     Unindexed,
 }
@@ -333,6 +337,8 @@ impl Row {
             Self::Pin(topic, slots)
         } else if let Some((topic, (), closed)) = CLOSED.read(stored) {
             Self::Closed(topic, closed.is_some())
+        } else if let Some(((), prefix, rule)) = RULE.read(stored) {
+            Self::Rule(prefix, rule)
         } else {
             is_of_any_kind(stored).then_some(Self::Unindexed)?
         })

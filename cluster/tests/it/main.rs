@@ -21,6 +21,7 @@ mod quorum;
 mod removed_leader;
 mod replica;
 mod rows;
+mod rules;
 mod share_partition;
 mod share_state;
 mod single_clock;

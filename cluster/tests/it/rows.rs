@@ -13,6 +13,7 @@ use millrace_cluster::{
         points::{DeletedTopic, Loan, PointId, StoredPoint, Tail},
         restore::Access,
         rows::{self, Owned, True},
+        rules::{Durability, Rule},
         tier::{Catalog, Role},
     },
 };
@@ -92,6 +93,15 @@ fn rows_keep_the_text_of_the_releases() {
         (
             rows::FIRST_EPOCH.of(ID).set(LeaderEpoch(7)),
             "groups/topics/ID first.epoch 7",
+        ),
+        (
+            rows::RULE.at("fraud.").set(Rule {
+                max_partitions: Some(100),
+                min_replicas: None,
+                min_durability: Some(Durability::Written),
+                max_bytes: Some(4096),
+            }),
+            r#"cluster/rules fraud. {"max_partitions":100,"min_replicas":null,"min_durability":"written","max_bytes":4096}"#,
         ),
         (rows::USED_NAME.at(7_u32).set(True), "groups/used.names 7 true"),
         (rows::ADDED.at(ID).set(vec![1, 3]), "groups/added ID [1,3]"),

@@ -33,6 +33,7 @@ use uuid::Uuid;
 use super::{
     handovers, held_names, migration,
     quorum::{Decide, QuorumDriver},
+    rules,
     services::{NodePlatform, Surroundings},
     state::Node,
 };
@@ -489,7 +490,7 @@ async fn hand_out<P: NodePlatform>(node: &Rc<Node<P>>, view: Arc<View>, changed:
     node.router.broadcast(node, install).await
 }
 
-/// Proposes a change from any shard. With `validate_only` it is decided and not committed.
+/// Proposes a change from any shard, unless it breaks a [rule](rules). With `validate_only` it is decided and not committed.
 ///
 /// # Errors
 /// What `decide` says, or why the metadata cannot be changed.
@@ -499,7 +500,12 @@ pub(crate) async fn propose<P: NodePlatform, E: From<BrokerError> + Send + 'stat
     decide: impl Fn(&Node<P>, &Image) -> Result<Vec<MetadataRecord>, E> + Send + 'static,
 ) -> Result<(), E> {
     let decided = node.router.call(node, 0, move |n| async move {
-        let change = |image: &Image| match decide(&n, image) {
+        let within_rules = |image: &Image| {
+            let records = decide(&n, image)?;
+            rules::check(&n.context.shared, image, &records).map_err(BrokerError::from)?;
+            Ok::<_, E>(records)
+        };
+        let change = |image: &Image| match within_rules(image) {
             Ok(_) if validate_only => (Vec::new(), Ok(())),
             Ok(records) => (records, Ok(())),
             Err(refused) => (Vec::new(), Err(refused)),
@@ -538,7 +544,9 @@ pub(crate) async fn create_internal<P: NodePlatform>(node: &Rc<Node<P>>, topic: 
                 replication_factor: topic.replication_factor.min(brokers),
                 ..topic.clone()
             };
-            match topics::create(image, &defaults, &Alterable, &topic, n.context.host.random_id()) {
+            let created = topics::create(image, &defaults, &Alterable, &topic, n.context.host.random_id());
+            // A dead-letter topic that a group names may have a rule.
+            match created.and_then(|records| rules::check(&n.context.shared, image, &records).map(|()| records)) {
                 Ok(records) => (records, Ok(())),
                 Err(error) => (Vec::new(), Err(BrokerError::from(error))),
             }
@@ -550,8 +558,31 @@ pub(crate) async fn create_internal<P: NodePlatform>(node: &Rc<Node<P>>, topic: 
 
 /// Proposes what a request asks for item by item, from any shard, in as few changes as possible.
 /// Each item is decided on the image that those before it make, with the [`defaults`] of the first,
-/// and has its own result. With `validate_only` everything is decided and nothing is committed.
+/// and has its own result. One that breaks a [rule](rules) is refused. With `validate_only` everything
+/// is decided and nothing is committed.
 pub(crate) async fn propose_each<I, T, E, F>(
+    node: &Rc<Node<impl NodePlatform>>,
+    items: Vec<I>,
+    validate_only: bool,
+    decide: F,
+) -> Vec<Result<T, E>>
+where
+    I: Send + 'static,
+    T: Send + 'static,
+    E: From<BrokerError> + Clone + Send + 'static,
+    F: Fn(&Defaults, &Image, &I) -> Result<(Vec<MetadataRecord>, T), E> + Send + 'static,
+{
+    let shared = Arc::clone(&node.context.shared);
+    let within_rules = move |defaults: &Defaults, image: &Image, item: &I| {
+        let (records, answer) = decide(defaults, image, item)?;
+        rules::check(&shared, image, &records).map_err(BrokerError::from)?;
+        Ok((records, answer))
+    };
+    propose_each_despite_rules(node, items, validate_only, within_rules).await
+}
+
+/// As [`propose_each`], for the restore of a cluster. That brings back the topics which were older than their rules.
+pub(crate) async fn propose_each_despite_rules<I, T, E, F>(
     node: &Rc<Node<impl NodePlatform>>,
     items: Vec<I>,
     validate_only: bool,

@@ -12,6 +12,7 @@
 //! `upkeep.rs` chooses voters, and `rebalancing.rs` moves replicas between nodes. `handovers.rs` has leaders prepare
 //! before they are replaced on purpose. `held_names.rs` frees the names of deleted topics.
 //! `added_partitions.rs` gives groups their offsets in new partitions, and `positions.rs` tells where groups stand.
+//! `rules.rs` checks changes against the rules for prefixes of topic names.
 //!
 //! What is generic over [`services`] also runs in `tests/simulation`.
 //!
@@ -52,6 +53,7 @@ mod promises;
 pub mod quorum;
 mod rebalancing;
 pub mod registration;
+pub(crate) mod rules;
 pub mod services;
 pub(crate) mod slow_disk;
 mod state;

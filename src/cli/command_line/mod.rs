@@ -31,6 +31,7 @@ mod partitions;
 pub mod profile;
 mod question;
 pub mod quota;
+pub mod rule;
 pub mod schema;
 pub mod set_aside;
 mod steps;

@@ -45,7 +45,11 @@ STAGE_STEPS = {
         "freeze_stage": {"cluster_id": "other", "topics": []},
     }.items()
 }
-COMMANDS = CHANGES | CORE_CHANGES | STAGE_STEPS | {
+RULE_CHANGES = {
+    "rules.set": ("rules", {"set": {"prefix": "a.", "limits": {"max_partitions": 1}, "lifted": []}}),
+    "rules.delete": ("rules", {"delete": {"prefix": "a."}}),
+}
+COMMANDS = CHANGES | CORE_CHANGES | STAGE_STEPS | RULE_CHANGES | {
     "cores": ("cores", {"has_load": False}),
     "mirror.status": ("mirror", {"name": "", "action": "status"}),
     "health": ("health", {}),
@@ -64,7 +68,7 @@ COMMANDS = CHANGES | CORE_CHANGES | STAGE_STEPS | {
 GRANTS = {
     "describe-configs --cluster": {"mirror.status", "health", "limits", "set_aside", "set_aside.list"},
     "describe --cluster": {"store", "cores", "survival", "usage"},
-    "alter --cluster": {*CHANGES, *CORE_CHANGES, *STAGE_STEPS, "set_aside.dismiss", "store", "cores", "survival", "usage"},
+    "alter --cluster": {*CHANGES, *CORE_CHANGES, *STAGE_STEPS, *RULE_CHANGES, "set_aside.dismiss", "store", "cores", "survival", "usage"},
     "describe --topic t": {"topic t"},
 }
 MIXED = pytest.mark.parametrize(("ours", "theirs"), [(BINARY, PREVIOUS), (PREVIOUS, BINARY)], ids=["new-to-old", "old-to-new"])
@@ -99,7 +103,7 @@ def test_each_command_takes_its_right(make_broker, tmp_path, grant):
         secured.allow(*grant.split())
         assert allowed(alice) == GRANTS[grant]
     wait_for_audit(secured.audit, principal="User:alice", operation="ALTER", resource="MIRROR", name="dr", allowed=False)
-    for resource in ("SET_ASIDE", "SET_ASIDE_READ"):
+    for resource in ("SET_ASIDE", "SET_ASIDE_READ", "RULE"):
         wait_for_audit(secured.audit, principal="User:alice", resource=resource, allowed=False)
 
 

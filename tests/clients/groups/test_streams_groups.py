@@ -103,6 +103,16 @@ def test_an_application_changes_its_protocol_and_goes_on_from_its_offsets(make_c
         client.close()
 
 
+def test_an_internal_topic_is_created_only_within_its_rule(make_broker):
+    broker = make_broker(settings=QUICK)
+    run(broker, "topic", "create", "t", "--partitions", 2)
+    run(broker, "rule", "set", "app-*", "--max-partitions", 1)
+    member = Thread(GroupClient(broker.bootstrap), "app", "t", changelog="app-log")
+    member.wait("it is told why", lambda: "app-log would break the rule for app-*" in member.statuses.get(3, ""))
+    run(broker, "rule", "set", "app-*", "--max-partitions", 2)
+    member.wait("it has its tasks", lambda: member.tasks == [0, 1])
+
+
 def test_a_member_needs_rights_to_its_group_and_its_topics(make_broker, tmp_path):
     site = Secured(make_broker, tmp_path)
     alice = GroupClient(site.broker.bootstrap, ("alice", "a"))

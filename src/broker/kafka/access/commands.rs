@@ -9,7 +9,9 @@ use super::{Ask, CLUSTER, Guard};
 use crate::{
     commands::{CommandError, json},
     kafka::{
-        common::{commands::AdminCommand, set_aside::Command as SetAside, tier_status::TierStatus},
+        common::{
+            commands::AdminCommand, rules::Command as Rules, set_aside::Command as SetAside, tier_status::TierStatus,
+        },
         service::{Peer, Service},
     },
     mirror::api::Action as Mirror,
@@ -93,6 +95,10 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
         // The handler leaves out the topics that the client may not describe.
         AdminCommand::Jobs(query) => Right::Group(Operation::Describe, &query.group),
         AdminCommand::ChangeCores(change) => Right::Change("CORES", change.topic.clone()),
+        AdminCommand::Rules(command) => match command {
+            Rules::List => Right::OnEach,
+            Rules::Set { prefix, .. } | Rules::Delete { prefix } => Right::Change("RULE", format!("{prefix}*")),
+        },
         AdminCommand::Schemas(_) => Right::OnEach,
     }
 }

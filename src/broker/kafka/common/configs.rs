@@ -337,6 +337,11 @@ pub(crate) fn resource(
             ))),
             Err(_) => Err(invalid(format!("Broker id must be an integer, but it is: {name}"))),
         },
+        CLIENT_METRICS => Err(invalid(
+            "Millrace does not collect metrics from clients (KIP-714), so it has no subscriptions to them. \
+             `millrace client list` shows each client's rates, errors and latency."
+                .into(),
+        )),
         other => Err(invalid(format!("Unsupported resource type {other}"))),
     }
 }

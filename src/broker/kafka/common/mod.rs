@@ -19,6 +19,7 @@ pub mod quota_entities;
 pub(crate) mod raft_voters;
 pub(crate) mod repeats;
 pub mod revocations;
+pub mod rules;
 pub mod set_aside;
 pub(crate) mod share_offsets;
 pub mod survival;

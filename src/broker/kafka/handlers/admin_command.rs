@@ -12,8 +12,14 @@ use crate::{
     kafka::{
         access::{self, Ask},
         common::{
-            commands::AdminCommand, cores::NodeCores, health::HealthReport, set_aside::Listing, survival,
-            tier_status::TierStatus, usage,
+            commands::AdminCommand,
+            cores::NodeCores,
+            health::{HealthReport, Sight},
+            rules::Viewer,
+            set_aside::Listing,
+            survival,
+            tier_status::TierStatus,
+            usage,
         },
         schemas::mailbox::{ApiRequest, MailboxError},
         service::{Peer, Service},
@@ -117,6 +123,13 @@ async fn run<P: NodePlatform>(
         AdminCommand::Clients(query) => query.run(service, peer).await?,
         AdminCommand::Cores(query) => json(&NodeCores::of(&service.node, query).await?),
         AdminCommand::ChangeCores(change) => json(&change.run(&service.node).await?),
+        AdminCommand::Rules(command) => {
+            let viewer = Viewer {
+                sees_all_rules: Ask::new(service, peer).sees_cluster(Operation::Describe),
+                may_describe: peer.access.may_describe_topics(&service.clients.authorizer),
+            };
+            json(&command.run(&service.node, viewer).await?)
+        }
         AdminCommand::Survival(_) => {
             let mut survival = survival::of_cluster(&service.node).await?;
             survival::hide_topics(&mut survival, &Ask::new(service, peer));

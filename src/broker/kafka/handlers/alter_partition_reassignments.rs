@@ -20,7 +20,8 @@ use crate::{
         errors::Failure,
         service::{Service, endpoints::nodes_of},
     },
-    node::services::NodePlatform,
+    node::{rules, services::NodePlatform},
+    shard::context::Shared,
 };
 
 /// A partition of the request.
@@ -31,7 +32,12 @@ struct Asked {
     replicas: Option<Vec<NodeId>>,
 }
 
-fn decide(image: &Image, asked: &Asked, may_change_factor: bool) -> Result<Option<MetadataRecord>, Failure> {
+fn decide(
+    shared: &Shared,
+    image: &Image,
+    asked: &Asked,
+    may_change_factor: bool,
+) -> Result<Option<MetadataRecord>, Failure> {
     let topic = image.topic(&asked.topic).ok_or_else(Failure::unknown_partition)?;
     let index = u32::try_from(asked.partition).map_err(|_| Failure::unknown_partition())?;
     let partition = topic
@@ -52,7 +58,9 @@ fn decide(image: &Image, asked: &Asked, may_change_factor: bool) -> Result<Optio
         partition: index,
         replicas: asked.replicas.clone(),
     };
-    Ok(reassign::alter(image, &wish)?)
+    let record = reassign::alter(image, &wish)?;
+    rules::check(shared, image, record.as_slice())?;
+    Ok(record)
 }
 
 /// Handles a request.
@@ -86,10 +94,12 @@ pub(crate) async fn handle(
                 let mut records = Vec::new();
                 let mut results = Vec::with_capacity(asked.len());
                 for one in &asked {
-                    results.push(decide(&image, one, may_change_factor).map(|record| {
-                        image.extend(record.as_slice());
-                        records.extend(record);
-                    }));
+                    results.push(
+                        decide(&service.context.shared, &image, one, may_change_factor).map(|record| {
+                            image.extend(record.as_slice());
+                            records.extend(record);
+                        }),
+                    );
                 }
                 (records, results)
             })

@@ -45,6 +45,10 @@ pub(crate) async fn handle(
         } else {
             topic.count.max(0) as usize
         };
+        // As in CreateTopics, what a rule is sure to refuse counts as one change.
+        if known.image.rules().forbid(&topic.name, wanted) {
+            return 1;
+        }
         wanted.saturating_sub(present)
     };
     let excess = (peer.quotas).take_excess(service, version >= 3, &mut request.topics, new_partitions);

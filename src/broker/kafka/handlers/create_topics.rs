@@ -45,7 +45,12 @@ pub(crate) async fn handle(
         (count, 0) => count.max(0) as usize,
         (_, assigned) => assigned,
     };
-    let excess = (peer.quotas).take_excess(service, version >= 6, &mut request.topics, new_partitions);
+    // A slip such as 1,000 partitions, which a rule refuses, must not lock the client out for as many seconds.
+    let charged = |topic: &CreatableTopic| match new_partitions(topic) {
+        count if known.image.rules().forbid(&topic.name, count) => 1,
+        count => count,
+    };
+    let excess = (peer.quotas).take_excess(service, version >= 6, &mut request.topics, charged);
     let new: Vec<NewTopic> = request
         .topics
         .iter()

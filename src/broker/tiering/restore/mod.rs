@@ -9,7 +9,7 @@
 //! - The metadata has all [`progress`], so every step can be repeated on any node.
 //! - A step only adds what is missing here. Once the restore is complete, it adds nothing.
 //! - A setting, ACL or topic that this cluster refuses stops the restore before its first change, and a dry run too.
-//! - No topic exists before the ACLs do, and no partition before its catalog and its topic's settings.
+//! - No topic exists before the ACLs and the rules do, and no partition before its catalog and its topic's settings.
 //! - What an authorizer has protected is not restored without one, unless the caller says so.
 //! - Nothing of another cluster is written or deleted before a take-over.
 
@@ -192,7 +192,8 @@ async fn metadata<P: NodePlatform>(
         let source = old.clone();
         let decide =
             move |defaults: &_, image: &Image, step: &RestoreStep| Ok((step.records(defaults, image, &source)?, ()));
-        let outcomes: Vec<Result<(), RestoreError>> = controller::propose_each(node, steps, false, decide).await;
+        let outcomes: Vec<Result<(), RestoreError>> =
+            controller::propose_each_despite_rules(node, steps, false, decide).await;
         outcomes.into_iter().collect::<Result<(), _>>()?;
     }
     if skips_damage {

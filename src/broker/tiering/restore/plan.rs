@@ -11,13 +11,14 @@ use millrace_cluster::{
     controller::{
         access,
         configs::{self, Operation},
-        held_names, reassign, size,
+        held_names, reassign, rules, size,
         topics::Defaults,
     },
     metadata::{
         ConfigResource, Image, MetadataRecord, PartitionImage, TopicImage,
         points::Tail,
         rows,
+        rules::Rule,
         tier::{Catalog, Role},
     },
     planner::placement,
@@ -85,7 +86,7 @@ pub(super) fn replication_factor(topic: &TopicImage) -> usize {
 pub(in crate::tiering) struct Chosen {
     /// It has the topics.
     pub image: Image,
-    /// The newest backup has the users, ACLs and quotas, so that an earlier point brings back none that are revoked.
+    /// The newest backup has the users, ACLs, quotas and rules, so that an earlier point brings back none that are revoked.
     pub newest: Image,
     /// Time of the restore point, ms since 1970.
     pub point_ms: Option<i64>,
@@ -244,6 +245,8 @@ pub(super) enum RestoreStep {
     Acl(Acl),
     /// The records of all its quotas.
     Quotas(QuotaEntity, Vec<MetadataRecord>),
+    /// The rule for a prefix.
+    Rule(Arc<str>, Rule),
     User(String),
     /// The settings of a group, or the defaults of brokers.
     Settings(ConfigResource),
@@ -256,7 +259,7 @@ pub(super) enum RestoreStep {
 }
 
 impl RestoreStep {
-    /// Users come after the ACLs and quotas that limit them.
+    /// Users come after the ACLs, quotas and rules that limit them.
     pub(super) fn before_topics(old: &Image) -> Vec<Self> {
         let mut steps: Vec<_> = old.acls().iter().cloned().map(Self::Acl).collect();
         for (entity, limits) in old.quotas().iter() {
@@ -267,6 +270,7 @@ impl RestoreStep {
             });
             steps.push(Self::Quotas(entity.clone(), records.collect()));
         }
+        steps.extend((old.rules().iter()).map(|ruled| Self::Rule(Arc::clone(&ruled.prefix), ruled.rule)));
         steps.extend(users(old).into_iter().map(|user| Self::User(user.into())));
         steps.push(Self::Settings(ConfigResource::Broker(None)));
         steps.extend((old.configured_groups()).map(|group| Self::Settings(ConfigResource::Group(group.into()))));
@@ -326,6 +330,9 @@ impl RestoreStep {
                     .chain(exact_us.map(|time_us| row.set(time_us)))
                     .collect()
             }
+            Self::Rule(prefix, rule) if here.rules().get(prefix).is_none() => {
+                vec![rules::set(here, prefix, *rule, &[])?]
+            }
             Self::User(user) if !has_user(here, user) => {
                 let record = |mechanism| {
                     Some(MetadataRecord::Credential {
@@ -358,7 +365,7 @@ impl RestoreStep {
                 Some(next) if range.contains(&next) => partitions(defaults, (here, chosen), topic, next..range.end)?,
                 _ => Vec::new(),
             },
-            Self::Quotas(..) | Self::User(_) | Self::Before(..) | Self::Outcome(..) => Vec::new(),
+            Self::Quotas(..) | Self::Rule(..) | Self::User(_) | Self::Before(..) | Self::Outcome(..) => Vec::new(),
         })
     }
 }
