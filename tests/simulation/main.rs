@@ -23,8 +23,8 @@
 //! machines of `millrace-client`, and `consumer_groups` and `share_groups` with those groups. A mixed
 //! history runs one of these beside the plain clients. `scenarios` has scripts of single faults, and
 //! `snapshots` cuts the coordinators' snapshots short. In `mirrors` a second cluster copies the first.
-//! In `tiering` the nodes have an object store, and in `registry` a schema registry. `scenarios/days` mixes all of
-//! these features, each as a `workload.rs`.
+//! In `tiering` the nodes have an object store, and in `registry` a schema registry. In `teams` clients race for the
+//! room that rules leave. `scenarios/days` mixes all of these features, each as a `workload.rs`.
 //!
 //! `cluster/sim` has the same histories of the state machines alone: hundreds of times as many in
 //! the same time, with consumer groups, idempotent producers and planted bugs.
@@ -60,6 +60,7 @@ mod snapshots;
 mod stage;
 mod startup;
 mod tally;
+mod teams;
 mod tiering;
 mod wire;
 mod workload;

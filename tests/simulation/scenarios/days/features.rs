@@ -1,5 +1,7 @@
 //! The cluster, the topics and the features that a seed draws for its day.
 
+use std::{cell::Cell, rc::Rc};
+
 use millrace_broker::shard::topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use millrace_cluster::metadata::{MetadataRecord, NodeId, PartitionImage};
 use millrace_engine::{PartitionKey, disk::sim::SimRng};
@@ -21,6 +23,7 @@ use crate::{
     },
     share_groups::{self, ShareGroups},
     stage::Stage,
+    teams::Teams,
     tiering::TIERED,
     workload::Workload,
 };
@@ -49,6 +52,7 @@ pub(super) struct Features {
     has_consumer_groups: bool,
     has_standby: bool,
     has_registry: bool,
+    has_rules: bool,
 }
 
 /// Nodes whose sessions and elections have the default timeouts.
@@ -156,11 +160,16 @@ impl Features {
             has_consumer_groups,
             has_standby: rng.below(4) == 0,
             has_registry: seed % 2 == 1,
+            has_rules: !seed.is_multiple_of(3),
         }
     }
 
     /// Starts the clients, in a cluster that has the `metadata`.
-    pub(super) fn start_workloads(&self, stage: &mut Stage) -> Result<Vec<Box<dyn Workload>>, String> {
+    pub(super) fn start_workloads(
+        &self,
+        stage: &mut Stage,
+        adds_partitions: &Rc<Cell<bool>>,
+    ) -> Result<Vec<Box<dyn Workload>>, String> {
         let mut workloads: Vec<Box<dyn Workload>> = Vec::new();
         if self.has_standby {
             let mut topics = vec![PLAIN_NAME];
@@ -170,6 +179,9 @@ impl Features {
         }
         if self.has_registry {
             workloads.push(Box::new(Registries::start(stage, 3_000)?));
+        }
+        if self.has_rules {
+            workloads.push(Box::new(Teams::start(stage, 2_000, Rc::clone(adds_partitions))?));
         }
         if self.has_consumer_groups {
             workloads.push(Box::new(ConsumerGroups::start(&stage.wire)));
@@ -186,7 +198,7 @@ impl Features {
         let plan = &self.plan;
         format!(
             "{} nodes of {} shards, {} of which vote; records: {:?}; consumer groups: {}; standby: {}; registry: {}; \
-             bad disk: {:?}; in memory: {}; settings: {:?}",
+             rules: {}; bad disk: {:?}; in memory: {}; settings: {:?}",
             plan.nodes,
             plan.shards,
             plan.founders(),
@@ -194,6 +206,7 @@ impl Features {
             self.has_consumer_groups,
             self.has_standby,
             self.has_registry,
+            self.has_rules,
             plan.bad_disk,
             plan.keeps_unflushed,
             plan.overrides

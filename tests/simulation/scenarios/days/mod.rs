@@ -53,7 +53,7 @@ impl Day {
         scene.until("the topics are created", |world| world.cluster.is_healthy());
         let absentees = Absentees::start(&mut scene);
         absentees.keep_adding_partitions(&scene);
-        let workloads = features.start_workloads(&mut scene.stage)?;
+        let workloads = features.start_workloads(&mut scene.stage, &absentees.adds_partitions)?;
         scene.runs_plain_clients = true;
         scene.wait(1_000);
         Ok(Self {
@@ -153,6 +153,8 @@ fn an_ordinary_day_accuses_nobody_without_a_fault_and_loses_nothing() {
                 ("mirrored records compared", 100),
                 ("remote reads", 10),
                 ("schemas registered", 100),
+                ("changes within rules", 20),
+                ("refusals by rules", 20),
                 ("topics created again during a cut", 0),
             ]);
         }
