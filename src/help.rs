@@ -50,6 +50,7 @@ pub(crate) fn with_headings(program: Command) -> Command {
         sections += &section(OTHERS, &unlisted);
     }
     program.help_template(format!(
-        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{sections}{header}Options:{header:#}\n{{options}}{{after-help}}"
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n\
+         {sections}{header}Options:{header:#}\n{{options}}{{after-help}}"
     ))
 }

@@ -99,8 +99,8 @@ impl<'a> GroupSources<'a> {
         }
     }
 
-    /// Whether the broker's prefix for dead-letter topics may follow a dot. A team's rights end at its own prefix, so it
-    /// could not use `dlq.` otherwise. A prefix that an operator has chosen holds to the letter.
+    /// Whether the broker's prefix for dead-letter topics may follow a dot. A team's rights end at its own prefix, so
+    /// it could not use `dlq.` otherwise. A prefix that an operator has chosen holds to the letter.
     fn nests_letters_prefix(self) -> bool {
         self.image.feature_level >= SAFE_DEFAULTS_LEVEL && !self.given.is_set(LETTERS_PREFIX)
     }

@@ -1,7 +1,7 @@
 //! The rules for prefixes of topic names, and what the topics of each prefix use. `controller/rules.rs` enforces them.
 //!
 //! Invariant: a rule's [`Usage`] is the sum over its topics. An image keeps it up to date record by record, so a change
-//! of one topic visits no other. It has only the topics' own settings, because the defaults are not all in the metadata.
+//! of one topic visits no other. It has only the topics' own settings, because some defaults are in files.
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 

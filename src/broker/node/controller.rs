@@ -490,7 +490,8 @@ async fn hand_out<P: NodePlatform>(node: &Rc<Node<P>>, view: Arc<View>, changed:
     node.router.broadcast(node, install).await
 }
 
-/// Proposes a change from any shard, unless it breaks a [rule](rules). With `validate_only` it is decided and not committed.
+/// Proposes a change from any shard, unless it breaks a [rule](rules). With `validate_only` it is decided and not
+/// committed.
 ///
 /// # Errors
 /// What `decide` says, or why the metadata cannot be changed.

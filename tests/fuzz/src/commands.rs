@@ -31,7 +31,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         "set_aside {}",
         r#"set_aside_entries {"read":{"topic":"t","path":"set-aside/t/0.log","file":0,"chunk":1}}"#,
         r#"rules "list""#,
-        r#"rules {"set":{"prefix":"a.","limits":{"max_bytes":1,"min_durability":"written"},"lifted":["min-replicas"]}}"#,
+        r#"rules {"set":{"prefix":"a.","limits":{"min_durability":"written"},"lifted":["min-replicas"]}}"#,
         "survival {}",
         r#"clients {"topic":"t","limit":10}"#,
         r#"jobs {"group":"g"}"#,

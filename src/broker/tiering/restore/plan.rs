@@ -86,7 +86,8 @@ pub(super) fn replication_factor(topic: &TopicImage) -> usize {
 pub(in crate::tiering) struct Chosen {
     /// It has the topics.
     pub image: Image,
-    /// The newest backup has the users, ACLs, quotas and rules, so that an earlier point brings back none that are revoked.
+    /// The newest backup has the users, ACLs, quotas and rules, so that an earlier point brings back none that are
+    /// revoked.
     pub newest: Image,
     /// Time of the restore point, ms since 1970.
     pub point_ms: Option<i64>,
