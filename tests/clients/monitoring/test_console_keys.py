@@ -64,6 +64,17 @@ def test_added_partitions_hide_no_record(cluster):
     assert status == 409 and "start it again" in text
 
 
+def test_a_key_that_does_not_fit_widens_a_search_in_its_last_step(cluster):
+    create(cluster, "mixed", 3)
+    own = write(cluster, "mixed", orders(300, "first"))[b"order-12"]
+    placed = {key: partition for key, partition in write(cluster, "mixed", orders(30, "second")).items() if partition != own}
+    write(cluster, "mixed", [{"key": "order-12", "value": "elsewhere", "partition": (own + 1) % 3},
+                             {"key": next(iter(placed)), "value": "stray", "partition": own}])
+    # Each match ends a step.
+    values, step = search(cluster, "mixed", key="order-12", partitioner="java", limit=1)
+    assert values == ["elsewhere", "first 12", "second 12"] and f"of partition {own} is not where" in step["message"]
+
+
 def test_a_key_with_a_schema_is_found_by_its_json(cluster):
     schema_id = cluster.node(1).registry.register("typed-key", numbered(1))
     create(cluster, "typed", 6)
