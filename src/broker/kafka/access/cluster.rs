@@ -35,7 +35,7 @@ macro_rules! whole {
                 let may = whole!(@may self, ask, $operation $(, $id)?);
                 Guard::whole(may, || $Response {
                     error_code: CLUSTER_DENIED.code(),
-                    $($text: message(CLUSTER_DENIED),)?
+                    $($text: message(CLUSTER_DENIED, Operation::$operation),)?
                     ..Default::default()
                 })
             }
@@ -102,7 +102,7 @@ impl Restricted for CreateAclsRequest {
             results: (self.creations.iter())
                 .map(|_| AclCreationResult {
                     error_code: CLUSTER_DENIED.code(),
-                    error_message: message(CLUSTER_DENIED),
+                    error_message: message(CLUSTER_DENIED, Operation::Alter),
                 })
                 .collect(),
             ..Default::default()
@@ -118,7 +118,7 @@ impl Restricted for DeleteAclsRequest {
             filter_results: (self.filters.iter())
                 .map(|_| DeleteAclsFilterResult {
                     error_code: CLUSTER_DENIED.code(),
-                    error_message: message(CLUSTER_DENIED),
+                    error_message: message(CLUSTER_DENIED, Operation::Alter),
                     ..Default::default()
                 })
                 .collect(),
@@ -140,7 +140,7 @@ impl Restricted for AlterUserScramCredentialsRequest {
                     .map(|user| AlterUserScramCredentialsResult {
                         user: user.clone(),
                         error_code: CLUSTER_DENIED.code(),
-                        error_message: message(CLUSTER_DENIED),
+                        error_message: message(CLUSTER_DENIED, Operation::Alter),
                     })
                     .collect(),
                 ..Default::default()
@@ -162,7 +162,7 @@ impl Restricted for AlterClientQuotasRequest {
             entries: (self.entries.iter())
                 .map(|_| AlteredEntry {
                     error_code: CLUSTER_DENIED.code(),
-                    error_message: message(CLUSTER_DENIED),
+                    error_message: message(CLUSTER_DENIED, Operation::AlterConfigs),
                     ..Default::default()
                 })
                 .collect(),
@@ -200,7 +200,7 @@ impl Restricted for ElectLeadersRequest {
             let partitions = topic.partitions.iter().map(|id| PartitionResult {
                 partition_id: *id,
                 error_code: CLUSTER_DENIED.code(),
-                error_message: message(CLUSTER_DENIED),
+                error_message: message(CLUSTER_DENIED, Operation::Alter),
             });
             ReplicaElectionResult {
                 topic: topic.topic.clone(),

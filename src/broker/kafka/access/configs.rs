@@ -40,7 +40,7 @@ fn check(ask: &Ask, wanted: Operation, kind: i8, name: &str) -> Result<(), Denia
         BROKER | BROKER_LOGGER if !ask.cluster(wanted) => CLUSTER_DENIED,
         _ => return Ok(()),
     };
-    Err((denied, message(denied)))
+    Err((denied, message(denied, wanted)))
 }
 
 /// Takes out the resources that fail the check.

@@ -11,7 +11,9 @@ use millrace_net::kafka::{
     },
 };
 
-use super::{Ask, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, message, take_denied, topics::narrow};
+use super::{
+    Ask, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, message, message_for_member, take_denied, topics::narrow,
+};
 use crate::kafka::common::operations::OF_GROUPS;
 
 /// The error for a heartbeat that is not authorized. A pattern's topics are authorized when the
@@ -33,7 +35,7 @@ macro_rules! guard_heartbeat {
             fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<$response> {
                 let refuse = |error: ResponseError| $response {
                     error_code: error.code(),
-                    error_message: message(error),
+                    error_message: message_for_member(error),
                     ..Default::default()
                 };
                 let denial = denial(ask, &self.group_id, self.subscribed_topic_names.as_deref());
@@ -57,7 +59,7 @@ macro_rules! guard_describe {
                 let refused = |group_id, error: ResponseError| $messages::DescribedGroup {
                     group_id,
                     error_code: error.code(),
-                    error_message: message(error),
+                    error_message: message(error, Operation::Describe),
                     ..Default::default()
                 };
                 let denied = take_denied(&mut self.group_ids, |group| ask.group(Operation::Describe, group));

@@ -318,16 +318,22 @@ const GROUP_DENIED: ResponseError = ResponseError::GroupAuthorizationFailed;
 const TRANSACTION_DENIED: ResponseError = ResponseError::TransactionalIdAuthorizationFailed;
 const CLUSTER_DENIED: ResponseError = ResponseError::ClusterAuthorizationFailed;
 
-/// The message for an error of these.
-fn message(error: ResponseError) -> Option<ByteString> {
-    let what = match error {
-        ResponseError::UnknownTopicId => return Failure::from(BrokerError::UnknownTopicId).text(),
-        GROUP_DENIED => "Group",
-        TRANSACTION_DENIED => "Transactional id",
-        CLUSTER_DENIED => "Cluster",
-        _ => "Topic",
-    };
-    Some(ByteString::from(format!(
-        "{what} authorization failed: an ACL must allow it, see `millrace acl add --help`"
-    )))
+/// The message for an error of these, in a request that needs the right `wanted`.
+fn message(error: ResponseError, wanted: Operation) -> Option<ByteString> {
+    match error {
+        ResponseError::UnknownTopicId => Failure::from(BrokerError::UnknownTopicId).text(),
+        denied => crate::commands::denial(denied.code(), wanted),
+    }
+}
+
+/// The message for a refused heartbeat. A member reads its group, and describes its topics.
+fn message_for_member(error: ResponseError) -> Option<ByteString> {
+    message(
+        error,
+        if error == GROUP_DENIED {
+            Operation::Read
+        } else {
+            Operation::Describe
+        },
+    )
 }

@@ -34,7 +34,7 @@ impl Restricted for ShareFetchRequest {
     fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<ShareFetchResponse> {
         Guard::whole(may_read(ask, self.group_id.as_ref()), || ShareFetchResponse {
             error_code: GROUP_DENIED.code(),
-            error_message: message(GROUP_DENIED),
+            error_message: message(GROUP_DENIED, Operation::Read),
             ..Default::default()
         })
     }
@@ -46,7 +46,7 @@ impl Restricted for ShareAcknowledgeRequest {
     fn restrict(&mut self, _: i16, ask: &Ask) -> Guard<ShareAcknowledgeResponse> {
         Guard::whole(may_read(ask, self.group_id.as_ref()), || ShareAcknowledgeResponse {
             error_code: GROUP_DENIED.code(),
-            error_message: message(GROUP_DENIED),
+            error_message: message(GROUP_DENIED, Operation::Read),
             ..Default::default()
         })
     }
@@ -89,6 +89,9 @@ impl RefusedTopics {
     #[must_use]
     pub fn failure(&self, key: PartitionKey) -> Option<Failure> {
         let error = *self.0.get(&key.topic)?;
-        Some(Failure::new(error, &*message(error).unwrap_or_default()))
+        Some(Failure::new(
+            error,
+            &*message(error, Operation::Read).unwrap_or_default(),
+        ))
     }
 }

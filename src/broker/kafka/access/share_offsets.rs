@@ -47,14 +47,14 @@ impl Restricted for DescribeShareGroupOffsetsRequest {
                     group_id: group.group_id,
                     topics: Vec::new(),
                     error_code: GROUP_DENIED.code(),
-                    error_message: message(GROUP_DENIED),
+                    error_message: message(GROUP_DENIED, Operation::Describe),
                 }));
         }))
     }
 }
 
 fn not_described(topic: DescribeShareGroupOffsetsRequestTopic) -> DescribeShareGroupOffsetsResponseTopic {
-    let error_message = message(TOPIC_DENIED);
+    let error_message = message(TOPIC_DENIED, Operation::Describe);
     let partition = |partition_index| DescribeShareGroupOffsetsResponsePartition {
         partition_index,
         start_offset: -1,
@@ -77,13 +77,13 @@ impl Restricted for AlterShareGroupOffsetsRequest {
         if !ask.group(Operation::Read, &self.group_id) {
             return Guard::Closed(AlterShareGroupOffsetsResponse {
                 error_code: GROUP_DENIED.code(),
-                error_message: message(GROUP_DENIED),
+                error_message: message(GROUP_DENIED, Operation::Read),
                 ..Default::default()
             });
         }
         let denied = take_denied(&mut self.topics, |topic| ask.topic(Operation::Read, &topic.topic_name));
         Guard::without(denied, |response: &mut AlterShareGroupOffsetsResponse, topic| {
-            let error_message = message(TOPIC_DENIED);
+            let error_message = message(TOPIC_DENIED, Operation::Read);
             let partitions = topic
                 .partitions
                 .iter()
@@ -108,7 +108,7 @@ impl Restricted for DeleteShareGroupOffsetsRequest {
         if !ask.group(Operation::Delete, &self.group_id) {
             return Guard::Closed(DeleteShareGroupOffsetsResponse {
                 error_code: GROUP_DENIED.code(),
-                error_message: message(GROUP_DENIED),
+                error_message: message(GROUP_DENIED, Operation::Delete),
                 ..Default::default()
             });
         }
@@ -118,7 +118,7 @@ impl Restricted for DeleteShareGroupOffsetsRequest {
                 topic_name: topic.topic_name,
                 topic_id: Uuid::nil(),
                 error_code: TOPIC_DENIED.code(),
-                error_message: message(TOPIC_DENIED),
+                error_message: message(TOPIC_DENIED, Operation::Read),
             });
         })
     }

@@ -11,7 +11,9 @@ use millrace_net::kafka::{
     },
 };
 
-use super::{Ask, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, message, take_denied, topics::narrow};
+use super::{
+    Ask, GROUP_DENIED, Guard, Restricted, TOPIC_DENIED, message, message_for_member, take_denied, topics::narrow,
+};
 use crate::kafka::common::operations::OF_GROUPS;
 
 /// The topics of a subtopology. Those of heartbeats and of descriptions have fields of the same names.
@@ -40,7 +42,7 @@ impl Restricted for StreamsGroupHeartbeatRequest {
         };
         Guard::Closed(StreamsGroupHeartbeatResponse {
             error_code: error.code(),
-            error_message: message(error),
+            error_message: message_for_member(error),
             ..Default::default()
         })
     }
@@ -53,7 +55,7 @@ impl Restricted for StreamsGroupDescribeRequest {
         let refused = |id: ByteString, error: ResponseError| DescribedGroup {
             group_id: id,
             error_code: error.code(),
-            error_message: message(error),
+            error_message: message(error, Operation::Describe),
             ..Default::default()
         };
         let denied = take_denied(&mut self.group_ids, |group| ask.group(Operation::Describe, group));
@@ -79,7 +81,7 @@ impl Restricted for StreamsGroupTopologyDescriptionUpdateRequest {
         Guard::whole(ask.group(Operation::Read, &self.group_id), || {
             StreamsGroupTopologyDescriptionUpdateResponse {
                 error_code: GROUP_DENIED.code(),
-                error_message: message(GROUP_DENIED),
+                error_message: message(GROUP_DENIED, Operation::Read),
                 ..Default::default()
             }
         })

@@ -48,7 +48,7 @@ impl Restricted for ProduceRequest {
             let partitions = topic.partition_data.iter().map(|p| PartitionProduceResponse {
                 index: p.index,
                 error_code: error.code(),
-                error_message: message(error),
+                error_message: message(error, Operation::Write),
                 base_offset: -1,
                 ..Default::default()
             });
@@ -291,7 +291,7 @@ impl Restricted for CreateTopicsRequest {
                 .extend(denied.into_iter().map(|topic| CreatableTopicResult {
                     name: topic.name,
                     error_code: TOPIC_DENIED.code(),
-                    error_message: message(TOPIC_DENIED),
+                    error_message: message(TOPIC_DENIED, Operation::Create),
                     configs: None,
                     ..Default::default()
                 }));
@@ -381,7 +381,7 @@ impl Restricted for CreatePartitionsRequest {
             response.results.push(CreatePartitionsTopicResult {
                 name: topic.name,
                 error_code: TOPIC_DENIED.code(),
-                error_message: message(TOPIC_DENIED),
+                error_message: message(TOPIC_DENIED, Operation::Alter),
             });
         })
     }
