@@ -149,6 +149,8 @@ def reported(binary: str, names: set[str]) -> dict[str, Metric]:
         run("topic", "create", "spread", "--partitions", "2", "--replicas", "1")
         run("produce", "spread")
         run("group", "seek", "readers", "--topic", "spread", "--to", "beginning")
+        run("group", "seek", "overtaken", "--topic", "copied", "--to", "beginning")
+        run("topic", "trim", "copied", "--partition", "0", "--before", "1", "--yes")
         run("topic", "create", "mirrored", "--config", "remote.storage.enable=true", at=source)
         run("mirror", "create", "standby", "--from", source, "--topic", "mirrored")
         # The topic exists, so the response has an error.

@@ -23,11 +23,13 @@ pub mod lease;
 pub mod metadata;
 pub mod peer;
 pub mod planner;
+pub mod position;
 pub mod promises;
 pub mod raft;
 mod record_fields;
 pub mod replica;
 pub mod share;
+pub mod sight;
 pub mod survival;
 pub mod transaction;
 

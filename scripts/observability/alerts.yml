@@ -12,6 +12,18 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "group {{ $labels.group }} is {{ $value }} records behind, and its lag grows"
+      # One old record is enough. Leave out the groups that run only now and then.
+      - alert: MillraceGroupIsLate
+        expr: max by (group) (millrace_group_lag_age_seconds) > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "a record has waited {{ $value | humanizeDuration }} for group {{ $labels.group }}: `millrace group describe` says why"
+      - alert: MillraceGroupOvertaken
+        expr: max by (group) (millrace_group_deleted_offsets) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} offsets were deleted before group {{ $labels.group }} had read them"
       - alert: MillraceJobsGivenUp
         expr: increase(millrace_share_exhausted_records_total[15m]) > 0
         labels: {severity: warning}

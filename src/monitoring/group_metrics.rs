@@ -4,8 +4,10 @@
 //! A coordinator knows where a partition ends only if it has a replica. So each leader also asks for the
 //! groups' lag in its own partitions, and `scripts/observability/alerts.yml` adds those up.
 
+use prometheus_client::registry::Unit;
+
 use super::{
-    group_report::{Commit, GroupReport, Groups, LedLags},
+    group_report::{Commit, GroupReport, Groups, LedLags, Standing},
     metrics::one,
     page::{Labels, Page},
     report::CoordinatorReport,
@@ -115,5 +117,30 @@ pub(super) fn add_led_lags(page: &mut Page, lags: &LedLags) {
         "A group's lag in the partitions that this broker leads, unless it is 0. The sum over all brokers is complete.",
         None,
         (lags.iter()).map(|(group, lag)| (vec![("group", group.to_string())], *lag as f64)),
+    );
+}
+
+/// Adds what only a survey of the groups' partitions shows, and the rebalances.
+pub(super) fn add_standings(page: &mut Page, groups: &[Standing]) {
+    let labels = |group: &Standing| vec![("group", group.id.to_string())];
+    page.gauges(
+        "millrace_group_lag_age",
+        "Time since the append of a group's oldest unread record, in any partition in which the group has an offset.",
+        Some(Unit::Seconds),
+        (groups.iter()).filter_map(|group| Some((labels(group), group.age_ms? as f64 / 1_000.0))),
+    );
+    let overtaken = groups.iter().filter(|group| group.deleted > 0);
+    page.gauges(
+        "millrace_group_deleted_offsets",
+        "Offsets that were deleted before a group had read them, unless there are none.",
+        None,
+        overtaken.map(|group| (labels(group), group.deleted as f64)),
+    );
+    let rebalanced = groups.iter().filter(|group| group.rebalances > 0);
+    page.counters(
+        "millrace_group_rebalances",
+        "Rebalances that a group has begun under this coordinator.",
+        None,
+        rebalanced.map(|group| (labels(group), group.rebalances as f64)),
     );
 }

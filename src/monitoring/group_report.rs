@@ -11,14 +11,17 @@ use std::{
     time::Duration,
 };
 
-use millrace_broker::{kafka::service::Service, replication::positions};
+use millrace_broker::{
+    kafka::{common::lag::Survey, service::Service},
+    replication::positions,
+};
 use millrace_cluster::{
     group::{
         classic::Group,
         modern::{GroupType, TaskCounts},
         positions::PartitionExtent,
     },
-    lag,
+    lag::{self, LATE_MS, verdict::TopicVerdict},
     metadata::{Image, TopicImage},
     share::state::{StateError, Summary},
 };
@@ -99,11 +102,16 @@ impl GroupReport {
     fn add_uncommitted(&mut self, topic: &TopicImage, committed: &[Position<'_>], ends: &Ends) {
         let committed: HashSet<u32> = committed.iter().map(|at| at.partition.cast_unsigned()).collect();
         for index in (0..topic.partition_count()).filter(|index| !committed.contains(index)) {
-            self.uncommitted += 1;
-            match ends.get(&topic.key(index)) {
-                Some(log) => self.lag = self.lag.saturating_add(lag::records(log.start.0, 0, log.end.0)),
-                None => self.offsets_without_lag += 1,
-            }
+            self.add_unread(&topic.key(index), ends);
+        }
+    }
+
+    /// Counts all records of a partition.
+    fn add_unread(&mut self, key: &PartitionKey, ends: &Ends) {
+        self.uncommitted += 1;
+        match ends.get(key) {
+            Some(log) => self.lag = self.lag.saturating_add(lag::records(log.start.0, 0, log.end.0)),
+            None => self.offsets_without_lag += 1,
         }
     }
 }
@@ -198,6 +206,15 @@ impl ShareStates {
         }))
     }
 
+    /// The partitions in which a share group has no start offset yet.
+    fn unbegun(&self, group: &Group) -> impl Iterator<Item = PartitionKey> {
+        let answers = self.0.get(&group.id).into_iter().flatten();
+        answers.filter_map(|(key, summary)| {
+            let start = summary.as_ref().ok()?.and_then(|summary| summary.start_offset);
+            start.is_none().then_some(*key)
+        })
+    }
+
     /// The number of a share group's partitions whose state is not known.
     fn missing(&self, group: &Group, image: &Image, counted: &Counted) -> usize {
         let answers = self.0.get(&group.id).into_iter().flatten();
@@ -234,6 +251,41 @@ pub(super) async fn led_lags(service: Rc<Service>, ends: Ends) -> LedLags {
     lags.into_iter().map(|(id, lag)| (shortened(&id), lag)).collect()
 }
 
+/// What the leaders of its partitions and its coordinator say about a group.
+#[derive(Debug)]
+pub(super) struct Standing {
+    /// Its id, [shortened].
+    pub id: Arc<str>,
+    /// Of its oldest unread record.
+    pub age_ms: Option<i64>,
+    /// Offsets that were deleted unread.
+    pub deleted: i64,
+    pub rebalances: u64,
+}
+
+/// Those of all groups that this node coordinates; none while the cluster has nodes of the last release.
+pub(super) async fn standings(service: Rc<Service>) -> Vec<Standing> {
+    let groups = Survey::new(None, LED_PATIENCE).run(&service).await.unwrap_or_default();
+    millrace_runtime::spawn_blocking(move || {
+        let standing = |group: lag::facts::GroupFacts| {
+            let topics = Vec::from_iter(
+                group
+                    .topics
+                    .iter()
+                    .map(|topic| TopicVerdict::new(&group, topic, LATE_MS)),
+            );
+            Standing {
+                id: shortened(&group.id),
+                age_ms: topics.iter().filter_map(|topic| topic.age_ms).max(),
+                deleted: topics.iter().map(|topic| topic.deleted).fold(0, i64::saturating_add),
+                rebalances: group.history.rebalances,
+            }
+        };
+        groups.into_iter().map(standing).collect()
+    })
+    .await
+}
+
 /// Visits every group, a few at a time.
 pub(super) async fn of_node(service: Rc<Service>, ends: Ends, counted: Counted) -> Groups {
     let (groups, view) = (&service.node.coordinator().groups, service.context.view());
@@ -243,7 +295,12 @@ pub(super) async fn of_node(service: Rc<Service>, ends: Ends, counted: Counted) 
     let (mut reports, mut looked_at) = (Vec::with_capacity(ids.len()), 0);
     for id in ids {
         let report = groups.look_at(&view.image, &id, |group| {
-            of_group(group, &view.image, &ends, &shares, &counted)
+            let mut report = of_group(group, &view.image, &ends, &shares, &counted);
+            if service.context.group_settings(&id).share.begins_at_start() {
+                let unbegun = shares.unbegun(group).filter(|key| counted.has(&key.topic));
+                unbegun.for_each(|key| report.add_unread(&key, &ends));
+            }
+            report
         });
         looked_at += 1 + report
             .as_ref()

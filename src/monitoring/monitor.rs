@@ -17,7 +17,7 @@ use thiserror::Error;
 
 use super::{
     group_metrics,
-    group_report::{self, Counted, Ends, Groups, LedLags},
+    group_report::{self, Counted, Ends, Groups, LedLags, Standing},
     metrics::{self, Reports},
     page::Page,
     report,
@@ -103,12 +103,21 @@ impl Monitor {
         tokio::time::timeout(GROUPS_PATIENCE, reported).await.ok()?.ok()
     }
 
+    /// Has the first shard ask the leaders of its groups' partitions.
+    async fn standings(&self, reports: &Reports) -> Option<Vec<Standing>> {
+        metrics::coordinator(reports)?;
+        let reported = self.services.call_elsewhere(0, group_report::standings);
+        tokio::time::timeout(GROUPS_PATIENCE, reported).await.ok()?.ok()
+    }
+
     /// The metrics of partitions and groups.
     pub(super) async fn partitions_page(&self) -> Page {
         let reports = self.reports().await;
-        let (groups, lags) = zip(self.groups(&reports, Counted::ALL), self.led_lags(&reports)).await;
+        let of_others = zip(self.led_lags(&reports), self.standings(&reports));
+        let (groups, (lags, standings)) = zip(self.groups(&reports, Counted::ALL), of_others).await;
         let mut page = metrics::partitions_page(&reports, groups.as_ref());
         group_metrics::add_led_lags(&mut page, &lags.unwrap_or_default());
+        group_metrics::add_standings(&mut page, &standings.unwrap_or_default());
         page
     }
 }

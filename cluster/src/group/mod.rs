@@ -6,13 +6,14 @@
 //! [`assignors`], [`pattern`], `streams` and [`settings`]. [`offsets`] are the committed offsets,
 //! and [`pending`] those of open transactions. [`records`] is the format of offsets and classic
 //! groups in `__consumer_offsets`. [`positions`] tells partitions where their groups stand, and
-//! [`lag`](crate::lag) how far behind that is.
+//! [`lag`](crate::lag) how far behind that is. [`history`] has their recent joins and departures.
 
 pub mod assignors;
 pub mod classic;
 pub mod coordinator;
 mod error;
 mod fields;
+pub mod history;
 pub mod member;
 pub mod modern;
 mod offered_ids;

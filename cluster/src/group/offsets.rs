@@ -11,6 +11,7 @@ use uuid::Uuid;
 use crate::{
     controller::topics,
     metadata::{Image, TopicImage},
+    position::Progress,
 };
 
 /// A committed offset.
@@ -29,6 +30,23 @@ pub struct Committed {
     pub topic_id: Option<Uuid>,
 }
 
+/// What a coordinator has of a group in one partition.
+#[derive(Clone, Debug)]
+pub struct OffsetEntry {
+    pub committed: Committed,
+    /// It is not stored. A new coordinator has it from the commits that the log still has.
+    pub progress: Progress,
+}
+
+/// Compares what is stored.
+impl PartialEq for OffsetEntry {
+    fn eq(&self, other: &Self) -> bool {
+        self.committed == other.committed
+    }
+}
+
+impl Eq for OffsetEntry {}
+
 /// Topics by name, and the ids that offsets were committed with, as in [`Committed::topic_id`].
 pub type TopicIds = HashMap<String, HashSet<Option<Uuid>>>;
 
@@ -36,9 +54,9 @@ pub type TopicIds = HashMap<String, HashSet<Option<Uuid>>>;
 pub(super) const MARK: i32 = -1;
 
 /// Memory of a committed offset without its metadata, bytes. The nodes of a map may be half empty.
-pub(super) const COMMITTED_BYTES: usize = 2 * size_of::<(i32, Committed)>();
+pub(super) const COMMITTED_BYTES: usize = 2 * size_of::<(i32, OffsetEntry)>();
 /// Memory of a topic without its name and offsets, bytes.
-const TOPIC_BYTES: usize = 2 * size_of::<(String, BTreeMap<i32, Committed>)>() + 200;
+const TOPIC_BYTES: usize = 2 * size_of::<(String, BTreeMap<i32, OffsetEntry>)>() + 200;
 
 /// Memory of a topic among a group's offsets, without those.
 pub(super) fn topic_bytes(topic: &str) -> usize {
@@ -85,7 +103,7 @@ impl Committed {
 /// Committed offsets by topic and partition, and the marks of deleted topics.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Offsets {
-    by_topic: BTreeMap<String, BTreeMap<i32, Committed>>,
+    by_topic: BTreeMap<String, BTreeMap<i32, OffsetEntry>>,
     marks: BTreeMap<String, Committed>,
     bytes: usize,
 }
@@ -100,7 +118,7 @@ impl Offsets {
     /// The committed offset of a partition.
     #[must_use]
     pub fn get(&self, topic: &str, partition: i32) -> Option<&Committed> {
-        self.by_topic.get(topic)?.get(&partition)
+        Some(&self.by_topic.get(topic)?.get(&partition)?.committed)
     }
 
     /// Whether there is an offset of this topic.
@@ -142,10 +160,16 @@ impl Offsets {
             self.bytes += topic_bytes(topic);
         }
         self.bytes += committed.bytes();
-        let partitions = self.by_topic.get_mut(topic);
-        if let Some(before) = partitions.and_then(|p| p.insert(partition, committed)) {
-            self.bytes -= before.bytes();
-        }
+        let partitions = self.by_topic.get_mut(topic).expect("inserted above");
+        let Some(entry) = partitions.get_mut(&partition) else {
+            let progress = Progress::new(committed.commit_ms);
+            partitions.insert(partition, OffsetEntry { committed, progress });
+            return;
+        };
+        let moved = committed.offset.0.saturating_sub(entry.committed.offset.0);
+        entry.progress.on_move(moved, committed.commit_ms);
+        self.bytes -= entry.committed.bytes();
+        entry.committed = committed;
     }
 
     /// Removes the offset of a partition, or a mark.
@@ -154,7 +178,7 @@ impl Offsets {
             return (self.marks.remove(topic)).inspect(|_| self.bytes -= topic_bytes(topic));
         }
         let partitions = self.by_topic.get_mut(topic)?;
-        let gone = partitions.remove(&partition);
+        let gone = partitions.remove(&partition).map(|entry| entry.committed);
         self.bytes -= gone.as_ref().map_or(0, Committed::bytes);
         if partitions.is_empty() {
             self.by_topic.remove(topic);
@@ -171,13 +195,15 @@ impl Offsets {
 
     /// All offsets with topic and partition, in their order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, i32, &Committed)> {
-        self.by_topic
-            .iter()
-            .flat_map(|(topic, partitions)| partitions.iter().map(move |(p, c)| (topic.as_str(), *p, c)))
+        self.by_topic.iter().flat_map(|(topic, partitions)| {
+            partitions
+                .iter()
+                .map(move |(p, entry)| (topic.as_str(), *p, &entry.committed))
+        })
     }
 
     /// The topics from the name `first` on, sorted by name, each with its offsets by partition.
-    pub fn topics_from(&self, first: &str) -> impl Iterator<Item = (&str, &BTreeMap<i32, Committed>)> {
+    pub fn topics_from(&self, first: &str) -> impl Iterator<Item = (&str, &BTreeMap<i32, OffsetEntry>)> {
         let topics = self.by_topic.range::<str, _>((Included(first), Unbounded));
         topics.map(|(topic, partitions)| (topic.as_str(), partitions))
     }

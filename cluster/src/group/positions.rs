@@ -9,8 +9,8 @@ use uuid::Uuid;
 
 use super::classic::Group;
 use crate::{
-    lag,
     metadata::Image,
+    position,
     replica::message::Key,
     share::state::{ShareKey, Summary},
 };
@@ -96,12 +96,12 @@ impl Tally {
             let Some(indexes) = self.indexes.get(&topic.id) else {
                 continue;
             };
-            for (partition, committed) in offsets {
-                if let Some(position) = committed.position(Some(topic))
+            for (partition, entry) in offsets {
+                if let Some(position) = entry.committed.position(Some(topic))
                     && let Some(&index) = indexes.get(&partition.cast_unsigned())
                 {
                     self.answer.lowest[index] = self.answer.lowest[index].min(position);
-                    lag = lag.saturating_add(lag::records(position.0, 0, self.question.logs[index].end.0));
+                    lag = lag.saturating_add(position::records(position.0, 0, self.question.logs[index].end.0));
                 }
             }
         }
@@ -122,22 +122,25 @@ impl Tally {
                 let committed = group.offsets.get(&topic.name, partition.cast_signed());
                 if committed.and_then(|at| at.position(Some(topic))).is_none() {
                     let log = &self.question.logs[*index];
-                    records = records.saturating_add(lag::records(log.start.0, 0, log.end.0));
+                    records = records.saturating_add(position::records(log.start.0, 0, log.end.0));
                 }
             }
         }
         records
     }
 
-    /// Counts the state of a share partition. Before the group's first fetch, it may still need every record.
-    pub fn add_share(&mut self, key: &ShareKey, summary: Summary) {
+    /// Counts the state of a share partition. Before the group's first fetch, it may still need every record, and
+    /// lags by all of them if it `begins_at_start`.
+    pub fn add_share(&mut self, key: &ShareKey, summary: Summary, begins_at_start: impl FnOnce() -> bool) {
         let of_topic = self.indexes.get(&key.partition.topic);
         let Some(&index) = of_topic.and_then(|indexes| indexes.get(&key.partition.partition)) else {
             return;
         };
         self.answer.lowest[index] = self.answer.lowest[index].min(Offset(summary.start_offset.unwrap_or(0)));
         if self.question.wants_lags {
-            self.add_lag(&key.group, summary.lag(self.question.logs[index].end.0).unwrap_or(0));
+            let log = self.question.logs[index];
+            let unbegun = || begins_at_start().then(|| position::records(log.start.0, 0, log.end.0));
+            self.add_lag(&key.group, summary.lag(log.end.0).or_else(unbegun).unwrap_or(0));
         }
     }
 

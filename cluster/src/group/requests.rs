@@ -84,6 +84,27 @@ pub struct Synced {
     pub assignment: Bytes,
 }
 
+/// One member of a LeaveGroup request.
+#[derive(Clone, Copy, Debug)]
+pub struct Leave<'a> {
+    /// It may be empty for a static member.
+    pub member_id: &'a str,
+    /// `group.instance.id` of a static member.
+    pub instance_id: Option<&'a str>,
+    /// Why it leaves, in its client's words (KIP-800).
+    pub reason: Option<&'a str>,
+}
+
+impl<'a> From<(&'a str, Option<&'a str>)> for Leave<'a> {
+    fn from((member_id, instance_id): (&'a str, Option<&'a str>)) -> Self {
+        Self {
+            member_id,
+            instance_id,
+            reason: None,
+        }
+    }
+}
+
 /// The member that a request names.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller<'a> {

@@ -108,6 +108,14 @@ pub struct ShareSettings {
     pub dead_letters: Option<DeadLetterSettings>,
 }
 
+impl ShareSettings {
+    /// Whether all records of a partition that the group has not begun are still to be done.
+    #[must_use]
+    pub fn begins_at_start(&self) -> bool {
+        self.auto_offset_reset == OffsetReset::Earliest
+    }
+}
+
 impl Default for ShareSettings {
     fn default() -> Self {
         Self {

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::majority::Doubt;
 
 /// A partition, as it stands in a frame.
-#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Key {
     topic: [u8; 16],
     partition: u32,

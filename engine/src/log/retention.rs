@@ -68,8 +68,28 @@ impl ExpiryClock {
 /// is the log end.
 #[must_use]
 pub fn new_log_start(state: &LogState, config: &LogConfig, now_ms: i64) -> Option<Offset> {
+    let count = expired_segments(state, config, now_ms).min(SEGMENTS_AT_ONCE);
+    // What is not replicated everywhere yet stays; segments before that still go.
+    let mut ends = (0..count).rev().map(|index| end_of(state, index));
+    let log_start = ends.find(|end| state.can_start_at(*end))?;
+    (log_start > state.log_start()).then_some(log_start)
+}
+
+/// The offset up to which retention would move the log start, in however many steps.
+#[must_use]
+pub fn expired_below(state: &LogState, config: &LogConfig, now_ms: i64) -> Offset {
+    let last = expired_segments(state, config, now_ms).checked_sub(1);
+    last.map_or(state.log_start(), |index| end_of(state, index))
+}
+
+fn end_of(state: &LogState, index: usize) -> Offset {
+    (state.segments().get(index + 1)).map_or(state.log_end(), |next| next.base)
+}
+
+/// The number of the oldest segments that are beyond the retention.
+fn expired_segments(state: &LogState, config: &LogConfig, now_ms: i64) -> usize {
     let segments = state.segments();
-    let end_of = |i: usize| segments.get(i + 1).map_or(state.log_end(), |next| next.base);
+    let end_of = |index| end_of(state, index);
     let mut keep_from = 0;
     if config.retention_ms >= 0 {
         while keep_from < segments.len() && end_of(keep_from) <= config.expires_below {
@@ -93,10 +113,7 @@ pub fn new_log_start(state: &LogState, config: &LogConfig, now_ms: i64) -> Optio
             keep_from = keep_from.max(i + 1);
         }
     }
-    // What is not replicated everywhere yet stays; segments before that still go.
-    let mut ends = (0..keep_from.min(SEGMENTS_AT_ONCE)).rev().map(end_of);
-    let log_start = ends.find(|end| state.can_start_at(*end))?;
-    (log_start > state.log_start()).then_some(log_start)
+    keep_from
 }
 
 /// When a segment's age begins, ms: the later of its largest timestamp and its last append at the leader. If its

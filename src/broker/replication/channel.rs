@@ -74,6 +74,8 @@ channels! {
     Condition = Scrub 7,
     /// To a node: where the groups that it coordinates stand in some partitions. From feature level 25 on.
     Positions = Scrub 8,
+    /// To a node, from a group coordinator: the ends of logs and the ages of records. From feature level 25 on.
+    Lag = Scrub 9,
 }
 
 impl Channel {
@@ -143,6 +145,7 @@ mod tests {
             (Channel::Installed, 0, CallKind::Scrub, 6),
             (Channel::Condition, 0, CallKind::Scrub, 7),
             (Channel::Positions, 0, CallKind::Scrub, 8),
+            (Channel::Lag, 0, CallKind::Scrub, 9),
         ] {
             assert_eq!(channel.write(key(index)), (kind, key(in_frame)));
             assert_eq!(Channel::read(kind, key(in_frame)), Some((channel, key(index))));

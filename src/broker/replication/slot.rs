@@ -15,6 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use millrace_cluster::{
+    lag::append_times::AppendTimes,
     lease,
     metadata::{
         NodeId,
@@ -89,6 +90,8 @@ pub struct Slot {
     pub(super) is_handing_over: Cell<bool>,
     /// When this replica last began to lead, by the monotonic clock.
     pub(crate) led_since_ms: Cell<i64>,
+    /// What was read for the ages of groups' lag, and under which leader epoch.
+    pub(crate) append_times: RefCell<(LeaderEpoch, AppendTimes)>,
 }
 
 impl Slot {
@@ -125,6 +128,7 @@ impl Slot {
             is_unsettled: Cell::new(false),
             is_handing_over: Cell::new(false),
             led_since_ms: Cell::new(context.monotonic_ms()),
+            append_times: RefCell::new((LeaderEpoch::NONE, AppendTimes::default())),
         }
     }
 

@@ -28,7 +28,7 @@ use super::error::ServeError;
 use crate::{
     compaction,
     kafka::{
-        common::dead_letters,
+        common::{dead_letters, lag},
         service::{Buffers, Clients, Service, idle, probe},
     },
     logging,
@@ -304,6 +304,7 @@ impl<P: NodePlatform> FirstShard<P> {
         start_erasure(&service.context);
         default_retention::start(&service.replication);
         scrubber::start(node);
+        lag::serve(&service);
         member::coordinate(node, registration, &view);
         member::balance_cores(node);
         slow_disk::start(node);

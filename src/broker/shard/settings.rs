@@ -92,7 +92,7 @@ impl<H: Host> Context<H> {
     /// Settings of a group, which need not exist. As long as they do not change this is the same
     /// `Arc`.
     #[must_use]
-    pub(crate) fn group_settings(&self, group: &str) -> Arc<GroupSettings> {
+    pub fn group_settings(&self, group: &str) -> Arc<GroupSettings> {
         let (view, mut known) = (self.view.borrow(), self.group_settings.borrow_mut());
         let read = |own| {
             let sources = GroupSources {

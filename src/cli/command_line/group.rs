@@ -1,6 +1,7 @@
 //! `millrace group`: groups of all types, their members and offsets.
 
 mod jobs;
+mod lateness;
 mod list;
 mod modern;
 pub(super) mod queue_settings;
@@ -8,7 +9,10 @@ mod resend;
 pub(super) mod seek;
 mod streams;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use bytestring::ByteString;
 use clap::Subcommand;
@@ -28,10 +32,11 @@ use millrace_net::kafka::{
     errors::ResponseError,
     messages::{DeleteGroupsRequest, DescribeGroupsRequest, describe_groups::DescribedGroup},
 };
+use millrace_settings::units::parse_duration;
 use serde::Serialize;
 use serde_json::json;
 
-use self::{modern::SHARE, seek::Destination};
+use self::{lateness::Lateness, modern::SHARE, seek::Destination};
 use super::{At, brokers::complete, partitions::tell_of_missing_offsets, place::place};
 use crate::output::{Output, or_dash, report, show, table};
 
@@ -71,12 +76,18 @@ pub enum GeneralGroupCommand {
         #[command(flatten)]
         at: At,
     },
-    /// Shows the members of a group, its committed offsets, and how far they are behind. A share group
-    /// has start offsets, and its lag counts the records that are not done yet. A streams group also has
-    /// a topology and tasks.
+    /// Shows the members of a group, its committed offsets, how far they are behind, and why. A share
+    /// group has start offsets, and its lag counts the records that are not done yet. A streams group also
+    /// has a topology and tasks.
     Describe {
         /// Name of the group.
         group: String,
+        /// Give the cause of lag once an unread record is this old.
+        #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "1m")]
+        late: Duration,
+        /// Also list the recent joins, departures and rebalances.
+        #[arg(long)]
+        history: bool,
         /// Form of the output.
         #[arg(long, value_enum, default_value_t)]
         output: Output,
@@ -168,6 +179,9 @@ struct Described {
     /// Only a streams group has a topology and tasks.
     #[serde(skip_serializing_if = "Option::is_none")]
     streams: Option<streams::Application>,
+    /// `None` if the cluster does not tell.
+    #[serde(flatten)]
+    lateness: Option<Lateness>,
 }
 
 #[derive(Serialize)]
@@ -200,6 +214,9 @@ struct GroupPartition {
     committed_offset: Option<i64>,
     log_end_offset: Option<i64>,
     lag: Option<i64>,
+    /// Of its oldest unread record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    age_ms: Option<i64>,
     /// `None` in a share group, which has `members`.
     member: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -233,9 +250,17 @@ impl GeneralGroupCommand {
                 let text = show(output, &listing.groups, |groups| list::to_text(groups));
                 complete(text, "groups", &listing.missing)
             }
-            Self::Describe { group, output, at } => {
-                let group = describe(&mut Cluster::connect(&at.target()?)?, &group.into())?;
-                Ok(show(output, &group, Described::to_text))
+            Self::Describe {
+                group,
+                late,
+                history,
+                output,
+                at,
+            } => {
+                let mut cluster = Cluster::connect(&at.target()?)?;
+                let mut group = describe(&mut cluster, &group.into())?;
+                lateness::add(&mut cluster, &mut group, late)?;
+                Ok(show(output, &group, |group| group.to_text(history)))
             }
             Self::Seek { group, topic, to, at } => {
                 let to = Destination::Place(topic.into(), to);
@@ -332,6 +357,7 @@ fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Described, Clie
         partitions: partitions(cluster, &positions, assigned, false)?,
         jobs: None,
         streams: None,
+        lateness: None,
     })
 }
 
@@ -411,6 +437,7 @@ fn partitions(
                 committed_offset: offset,
                 log_end_offset,
                 lag: if is_shared { lag } else { behind },
+                age_ms: None,
                 member: members.last().filter(|_| !is_shared).cloned(),
                 members: is_shared.then_some(members),
             });
@@ -421,7 +448,7 @@ fn partitions(
 }
 
 impl Described {
-    fn to_text(&self) -> String {
+    fn to_text(&self, has_history: bool) -> String {
         let mut text = format!(
             "group {}: {}, members: {}",
             escaped(&self.group),
@@ -435,6 +462,7 @@ impl Described {
             text += &format!(", epoch: {epoch}, assignor: {}", self.assignor);
         }
         text.push('\n');
+        text.extend(self.lateness.as_ref().map(Lateness::to_text));
         text.extend(self.streams.as_ref().map(streams::Application::to_text));
         let members = self.members.as_deref().unwrap_or_default();
         if !members.is_empty() {
@@ -443,22 +471,7 @@ impl Described {
             text += &format!("\n{}", table(["member", "client id", "host"], &rows));
         }
         if !self.partitions.is_empty() {
-            let row = |p: &GroupPartition| {
-                [
-                    p.topic.clone(),
-                    p.partition.to_string(),
-                    or_dash(p.committed_offset),
-                    or_dash(p.log_end_offset),
-                    or_dash(p.lag),
-                    (p.members.as_ref()).map_or_else(|| or_dash(p.member.as_ref()), |all| all.len().to_string()),
-                ]
-            };
-            let rows: Vec<_> = self.partitions.iter().map(row).collect();
-            let head = match self.group_type {
-                Some(SHARE) => ["topic", "partition", "start", "log end", "lag", "members"],
-                _ => ["topic", "partition", "committed", "log end", "lag", "member"],
-            };
-            text += &format!("\n{}", table(head, &rows));
+            text += &format!("\n{}", self.partitions_text());
         }
         if let Some(jobs) = self.jobs.filter(|jobs| *jobs != Jobs::default()) {
             text += &format!(
@@ -466,6 +479,38 @@ impl Described {
                 jobs.delayed, jobs.in_backoff, jobs.given_up, jobs.rejected, jobs.expired
             );
         }
+        if has_history {
+            let unknown = || "the coordinator keeps no history: it is not Millrace, or an older version\n".to_owned();
+            text += &format!(
+                "\n{}",
+                self.lateness.as_ref().map_or_else(unknown, Lateness::history_text)
+            );
+        }
         text
+    }
+
+    /// The age comes last, and only if a partition has one.
+    fn partitions_text(&self) -> String {
+        let row = |p: &GroupPartition| {
+            [
+                p.topic.clone(),
+                p.partition.to_string(),
+                or_dash(p.committed_offset),
+                or_dash(p.log_end_offset),
+                or_dash(p.lag),
+                (p.members.as_ref()).map_or_else(|| or_dash(p.member.as_ref()), |all| all.len().to_string()),
+                or_dash(p.age_ms.map(lag::span)),
+            ]
+        };
+        let rows: Vec<_> = self.partitions.iter().map(row).collect();
+        let head = match self.group_type {
+            Some(SHARE) => ["topic", "partition", "start", "log end", "lag", "members", "age"],
+            _ => ["topic", "partition", "committed", "log end", "lag", "member", "age"],
+        };
+        if self.partitions.iter().any(|p| p.age_ms.is_some()) {
+            return table(head, &rows);
+        }
+        let [head @ .., _] = head;
+        table(head, &Vec::from_iter(rows.into_iter().map(|[cells @ .., _]| cells)))
     }
 }

@@ -3,15 +3,28 @@
 //! The first shard only copies, a few groups at a time. Assignments are decoded and topics named
 //! on the console's thread.
 
-use std::{borrow::Cow, collections::BTreeSet, rc::Rc, time::Duration};
+use std::{
+    borrow::Cow,
+    collections::{BTreeSet, HashMap},
+    rc::Rc,
+    time::Duration,
+};
 
 use bytes::Bytes;
-use millrace_broker::{coordinator::groups::partition_of, kafka::service::Service, shard::topics::OFFSETS_TOPIC};
+use futures_lite::future::zip;
+use millrace_broker::{
+    coordinator::groups::partition_of,
+    kafka::{common::lag::Survey, service::Service},
+    shard::topics::OFFSETS_TOPIC,
+};
 use millrace_cluster::{
     group::{
         classic::{Group, GroupState},
+        history::ShownEvent,
         modern::{Assignment, GroupType, StreamsGroup, decode_assignment},
+        settings::ShareSettings,
     },
+    lag::{LATE_MS, facts::GroupFacts, verdict::TopicVerdict},
     metadata::Image,
 };
 use millrace_engine::PartitionKey;
@@ -34,6 +47,8 @@ const COPIED_AT_ONCE: usize = 1_024;
 const ENTRY_WEIGHT: usize = 16;
 /// Timeout for the share coordinators. It leaves time for the rest of the response to arrive.
 const SHARED_PATIENCE: Duration = Duration::from_millis(500);
+/// Timeout for each round of the survey of ages. Another console waits 1.5 s for the whole response.
+const SURVEY_PATIENCE: Duration = Duration::from_millis(350);
 /// Protocol type of the classic groups whose assignments have a known format.
 const CONSUMER: &str = "consumer";
 
@@ -49,6 +64,13 @@ pub(super) struct GroupCopy {
     pub assigned: Vec<String>,
     /// By topic.
     pub positions: Vec<(String, Vec<Position>)>,
+    /// Whether a share group has to do all records of the partitions that it has not begun.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub begins_at_start: bool,
+    /// The age and the cause of its lag; `None` if its coordinator could not find them. Without details, only the topics
+    /// that have either are listed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdicts: Option<Vec<TopicVerdict>>,
     /// Set only if this group was requested.
     pub details: Option<Box<Details>>,
 }
@@ -59,7 +81,7 @@ pub(super) struct GroupCopy {
 #[derive(Serialize, Deserialize, Debug, PartialEq, Clone, Copy)]
 pub(super) struct Position(pub u32, pub Option<i64>, pub u32);
 
-#[derive(Serialize, Deserialize, Debug, PartialEq)]
+#[derive(Serialize, Deserialize, Debug, Default, PartialEq)]
 pub(super) struct Details {
     pub assignor: Option<String>,
     /// The group epoch, or the generation of a classic group.
@@ -68,6 +90,11 @@ pub(super) struct Details {
     /// Only a streams group has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topology: Option<TopologyCopy>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<ShownEvent>,
+    /// The dead-letter topic that a share group names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub letter_topic: Option<String>,
 }
 
 #[derive(Serialize, Deserialize, Debug, PartialEq, Clone)]
@@ -92,6 +119,22 @@ pub(super) struct TopicPartitions {
 impl GroupCopy {
     pub(super) fn is(&self, group_type: GroupType) -> bool {
         self.group_type == group_type.name()
+    }
+
+    fn add_verdicts(&mut self, facts: &GroupFacts) {
+        let verdicts = self.verdicts.insert(Vec::new());
+        for topic in &facts.topics {
+            let mut verdict = TopicVerdict::new(facts, topic, LATE_MS);
+            if self.details.is_some() {
+                verdict.add_details(facts, topic);
+            } else if verdict.age_ms.is_none() && verdict.cause.is_none() {
+                continue;
+            }
+            verdicts.push(verdict);
+        }
+        if let Some(details) = &mut self.details {
+            details.history = facts.history.shown();
+        }
     }
 }
 
@@ -119,16 +162,24 @@ struct Cursor {
 pub(super) async fn of_all(console: &Rc<Console>) -> Reply {
     let copier = &console.group_copier;
     let copy = |service| copy_all(service, None);
-    (copier.share(async || encode(console, copier.on_shard(console, 0, copy).await?).await)).await
+    (copier.share(async || encode(console, copier.on_shard(console, 0, copy).await?, None).await)).await
 }
 
 /// Responds with one group in detail: with just its partition, if this node serves that.
 pub(super) async fn of_one(console: &Rc<Console>, id: String) -> Reply {
-    let drafts = console.on_shard(0, move |service| copy_all(service, Some(id))).await?;
-    Ok(encode(console, drafts).await?.0)
+    let only = Some(id.clone());
+    let drafts = console.on_shard(0, move |service| copy_all(service, only)).await?;
+    Ok(encode(console, drafts, Some(id)).await?.0)
 }
 
-async fn encode(console: &Rc<Console>, drafts: Vec<Served<Draft>>) -> Answer {
+/// The facts of each group, by id; none if the survey fails or takes too long.
+async fn survey(console: &Console, only: Option<String>) -> HashMap<String, GroupFacts> {
+    let run = |service: Rc<Service>| async move { Survey::new(only, SURVEY_PATIENCE).run(&service).await };
+    let groups = console.on_shard(0, run).await.into_iter().flatten().flatten();
+    groups.map(|group| (group.id.clone(), group)).collect()
+}
+
+async fn encode(console: &Rc<Console>, drafts: Vec<Served<Draft>>, only: Option<String>) -> Answer {
     let bytes: usize = drafts.iter().flat_map(|served| &served.entries).map(Draft::bytes).sum();
     let mut memory = console.reserve(bytes as u64).await?;
     let view = console.view().await?;
@@ -143,12 +194,13 @@ async fn encode(console: &Rc<Console>, drafts: Vec<Served<Draft>>) -> Answer {
     };
     let mut copies: Vec<Served<GroupCopy>> = drafts.into_iter().map(finish_all).collect();
     let groups = copies.iter_mut().flat_map(|served| &mut served.entries);
-    add_share_states(
-        console,
-        &view.image,
-        groups.filter(|g| g.is(GroupType::Share)).collect(),
-    )
-    .await;
+    let shared = groups.filter(|g| g.is(GroupType::Share)).collect();
+    let ((), facts) = zip(add_share_states(console, &view.image, shared), survey(console, only)).await;
+    for group in copies.iter_mut().flat_map(|served| &mut served.entries) {
+        if let Some(facts) = facts.get(&group.id) {
+            group.add_verdicts(facts);
+        }
+    }
     let answer = json(&copies)?;
     memory.resize(answer.len() as u64);
     Ok((answer, memory))
@@ -170,6 +222,9 @@ async fn copy_all(service: Rc<Service>, only: Option<String>) -> Vec<Served<Draf
                 None => copy_some(state.groups_from(&from.group), &view.image, &from, false, &mut drafts),
             });
             millrace_runtime::yield_now().await;
+        }
+        for draft in drafts.iter_mut().filter(|draft| draft.copy.is(GroupType::Share)) {
+            draft.add_share_settings(&service.context.group_settings(&draft.copy.id).share);
         }
         if next.is_none() {
             partitions.push(Served {
@@ -215,8 +270,8 @@ fn copy_some<'a>(
             copied += ENTRY_WEIGHT + offsets.len();
             let mut of_topic = Vec::with_capacity(offsets.len());
             let known = image.topic(topic).map(|known| &**known);
-            of_topic.extend(offsets.iter().filter_map(|(index, committed)| {
-                let offset = committed.position(known)?;
+            of_topic.extend(offsets.iter().filter_map(|(index, entry)| {
+                let offset = entry.committed.position(known)?;
                 Some(Position(index.cast_unsigned(), Some(offset.0), 0))
             }));
             positions.push((topic.to_owned(), of_topic));
@@ -236,6 +291,8 @@ impl Draft {
                 member_count: group.member_count(),
                 assigned: Vec::new(),
                 positions: Vec::new(),
+                begins_at_start: false,
+                verdicts: None,
                 details: has_details.then(|| Box::new(details(group))),
             },
             embedded: Vec::new(),
@@ -257,6 +314,13 @@ impl Draft {
                 .extend(group.members.iter().map(|m| m.assignment.clone()));
         }
         draft
+    }
+
+    fn add_share_settings(&mut self, settings: &ShareSettings) {
+        self.copy.begins_at_start = settings.begins_at_start();
+        if let Some(details) = &mut self.copy.details {
+            details.letter_topic = settings.dead_letters.as_ref().map(|letters| letters.topic.clone());
+        }
     }
 
     /// Its approximate memory, in bytes.
@@ -345,6 +409,7 @@ fn details(group: &Group) -> Details {
             epoch: streams.epoch(),
             members: members.collect(),
             topology: Some(TopologyCopy::of(streams)),
+            ..Details::default()
         };
     }
     match group.modern() {
@@ -354,7 +419,7 @@ fn details(group: &Group) -> Details {
             members: (modern.members().map(|m| (&m.id, &m.profile)))
                 .map(|(id, profile)| member(id, &profile.instance_id, &profile.client_id, &profile.client_host))
                 .collect(),
-            topology: None,
+            ..Details::default()
         },
         None => Details {
             assignor: group.protocol.clone().filter(|_| group.state == GroupState::Stable),
@@ -362,7 +427,7 @@ fn details(group: &Group) -> Details {
             members: (group.members.iter())
                 .map(|m| member(&m.id, &m.instance_id, &m.client_id, &m.client_host))
                 .collect(),
-            topology: None,
+            ..Details::default()
         },
     }
 }

@@ -99,4 +99,4 @@ def test_describe_shows_the_offsets_of_a_streams_group(relay):
     relay.rewrite = as_streams_group
     lines = run(relay, "group", "describe", "counts").splitlines()
     assert lines[0] == "group counts: Empty, members: -, type: streams"
-    assert lines[-1].split() == ["t", "0", "0", "2", "2", "-"]
+    assert lines[-1].split()[:6] == ["t", "0", "0", "2", "2", "-"]

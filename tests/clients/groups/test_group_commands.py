@@ -66,7 +66,9 @@ def test_a_group_with_the_consumer_protocol(make_broker):
     assert ["classic", "Empty", "classic"] in rows(run(broker, "group", "list"))
     text = run(broker, "group", "describe", "modern")
     assert text.startswith(f"group modern: Stable, members: 1, type: consumer, epoch: {member.epoch}, assignor: range\n")
-    assert rows(text)[-2:] == [["orders", "0", "4", "10", "6", member.id], ["orders", "1", "0", "0", "0", member.id]]
+    behind, level = rows(text)[-2:]
+    assert behind[:6] == ["orders", "0", "4", "10", "6", member.id] and behind[7] in ("ms", "s")
+    assert level == ["orders", "1", "0", "0", "0", member.id, "-"]
     assert run(broker, "group", "describe", "classic").startswith("group classic: Empty, members: 0\n")
     assert "group_type" not in shown(broker, "group", "describe", "classic")
 
@@ -118,7 +120,7 @@ def test_a_share_group(make_broker):
         text, jobs = run(broker, "group", "describe", "workers").split("\njobs: ")
         assert jobs == "0 delayed, 0 in backoff, 0 given up, 1 rejected, 0 expired\n"
         table = rows(text)[-2:]
-        assert table[0][2] == "start" and table[1] == ["jobs", "0", "0", "10", "2", "1"]
+        assert table[0][2] == "start" and table[1][:6] == ["jobs", "0", "0", "10", "2", "1"]
 
         found = samples(port)
         for name, count in [("locked_records", 2), ("deliveries_total", 10), ("dead_letters_total", 1), ("sessions", 1)]:

@@ -1,6 +1,7 @@
 """Streams groups (KIP-1071): an application of Kafka Streams under faults, rights and tools."""
 
 import json
+import re
 
 import pytest
 from acls import GROUP_DENIED, TOPIC_DENIED, Secured
@@ -12,7 +13,7 @@ from kafka_tools import TOOLS, needs_java
 from kafka_tools import run as run_tool
 from monitoring import get
 from streams_counts import GROUP, PARTITIONS, Words, start_instance, wait_for_standbys
-from transaction_requests import ERRORS, OK, wait
+from transaction_requests import ERRORS, OK, batch, wait
 from transaction_requests import GROUP as GROUP_KEY
 
 DESCRIBE = "StreamsGroupDescribe"
@@ -159,6 +160,10 @@ def test_the_command_the_console_and_the_metrics_show_tasks_and_why_there_are_no
     assert (shown["group_type"], shown["state"], shown["streams"]["not_ready"]) == ("streams", "Stable", None)
     assert shown["streams"]["subtopologies"][0]["changelogs"] == ["app-log"]
     assert [task["active"] for task in shown["streams"]["tasks"]] == [p["member"] for p in shown["partitions"]] == [member.id] * 2
+    assert (shown["history"][0]["client"]["member"], shown["history"][0]["text"], shown["cause"]) == (member.id, "joined", None)
+    assert client.produce("input", 1, batch(["v"])) == OK
+    late = lambda: run(broker, "group", "describe", "app", "--late", "1s")
+    wait("the cause names the member", lambda: re.search(f"member {member.id} .* has committed nothing in input-1", late()))
     wait("the console has the tasks", lambda: console()["members"][0]["tasks"]["active"] == {"0": [0, 1]})
     assert console()["members"][0]["assignment"] == [{"topic": "input", "partitions": [0, 1]}]
     wait("a metric has the tasks", lambda: 'tasks{group="app",role="active"} 2' in get(port, "/metrics/partitions")[1])

@@ -42,7 +42,7 @@ def test_the_page_shows_the_state_and_records(console):
             "#/": ["healthy", "(this one)", broker.bootstrap],
             "#/cores": [f"version {VERSION}, up for", "Core 1", "admin.listen"],
             "#/topics": ["orders"],
-            "#/groups": ["There are no groups. Start a consumer"],
+            "#/groups": ["There are no groups that you may see. Start a consumer"],
             "#/acls": ["ACLs are off"],
         }.items():
             tab.open(address)

@@ -308,7 +308,7 @@ def test_nodes_that_do_not_answer_are_named(site):
     site.node(3).kill()
     shown = site.until("groups", lambda shown: shown["matching"] == 12, missing=[3], filter="idle")
     assert columns(shown["rows"], "lag", "partitions_without_lag") == [(300 - 2 * n, 1) for n in range(12)]
-    assert shown["is_lag_partial"] and "the lag of 12 offsets is unknown" in shown["warnings"][-1]
+    assert shown["is_lag_partial"] and "the lag of 12 partitions is unknown" in shown["warnings"][-1]
     # Not "idle-01": what node 2 says about it next is still shared for a second after its death.
     of_node_2 = next(row["id"] for row in shown["rows"] if row["coordinator"] == 2 and row["id"] != "idle-01")
     shown = site.until("group", missing=[3], id="idle-01")

@@ -11,10 +11,11 @@ use super::{
     super::{
         classic::{Group, GroupState, group_bytes, parse_subscription},
         error::GroupError,
+        history::{Change, Client, Event},
         member::member_bytes,
         modern::GroupType,
     },
-    Caller, Coordinator, Join, Joined, Output, Purpose, ReplyId, Synced, persist,
+    Caller, Coordinator, Join, Joined, Leave, Output, Purpose, ReplyId, Synced, persist,
 };
 
 impl Coordinator {
@@ -205,6 +206,8 @@ impl Coordinator {
             group.has_unwritten_static_id = true;
         }
         let group_id = join.group.clone();
+        let client = Client::new(&id, &join.client_id, &join.client_host);
+        self.history.add(&group_id, upset(group, Change::Joined, client), now);
         group.members.insert(join.into_member(id, Some(reply), now));
         group.joined_during_delay = true;
         self.prepare_rebalance(&group_id, now);
@@ -247,8 +250,12 @@ impl Coordinator {
             group.leader = Some(new_id.clone());
         }
         member.has_hung_up = false;
+        let mut event = upset(group, Change::Returned, Client::of_classic(&member));
         group.members.insert(member);
-        if group.state == GroupState::Stable && !changed && group.members.vote() == group.protocol {
+        let is_seamless = group.state == GroupState::Stable && !changed && group.members.vote() == group.protocol;
+        event.begins_rebalance &= !is_seamless;
+        self.history.add(&id, event, now);
+        if is_seamless {
             let mut response = joined(group, &new_id, was_leader);
             if !join.knows_skip_assignment {
                 // A leader would compute an assignment that no member would fetch, so it is not
@@ -287,6 +294,9 @@ impl Coordinator {
             let response = joined(group, &join.member_id, false);
             self.outputs.push_back(Output::Joined(id, reply, Ok(response)));
             return;
+        }
+        if state != GroupState::PreparingRebalance {
+            self.history.add(&id, rejoin_event(group, &join), now);
         }
         let older = group.members.change(&join.member_id, |member| {
             member.client_id = join.client_id;
@@ -373,7 +383,9 @@ impl Coordinator {
             .map(|m| m.id.clone())
             .collect();
         for member in gone {
-            group.members.remove(&member);
+            let client = group.members.remove(&member).as_ref().map(Client::of_classic);
+            self.history
+                .add(id, Event::new(Change::MissedRebalance, client, false), now);
         }
         if !group.members.is_empty() && group.members.joining() == 0 {
             // Only static members, none of them here: nobody could assign. Wait on.
@@ -557,9 +569,25 @@ impl Coordinator {
     /// # Errors
     /// [`GroupError`].
     pub fn leave(&mut self, id: &str, member_id: &str, instance_id: Option<&str>, now: i64) -> Result<(), GroupError> {
-        if let Some(left) = self.change(id, now, |modern, context| {
-            modern.classic_leave(context, member_id, instance_id)
-        }) {
+        let leave = Leave {
+            member_id,
+            instance_id,
+            reason: None,
+        };
+        self.leave_with_reason(id, leave, now)
+    }
+
+    /// As [`leave`](Self::leave), and the group's history keeps the reason.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub fn leave_with_reason(&mut self, id: &str, leave: Leave<'_>, now: i64) -> Result<(), GroupError> {
+        let Leave {
+            member_id,
+            instance_id,
+            reason,
+        } = leave;
+        if let Some(left) = self.change(id, now, |modern, context| modern.classic_leave(context, leave)) {
             self.downgrade_if_due(id, now);
             return left;
         }
@@ -577,7 +605,7 @@ impl Coordinator {
         if group.offered_ids.remove(&member_id) {
             self.try_complete_join(id, now);
         } else if group.members.contains(&member_id) {
-            self.remove_member(id, &member_id, now);
+            self.remove_member(id, &member_id, Change::Left, reason, now);
         } else {
             return Err(GroupError::UnknownMember);
         }
@@ -585,11 +613,13 @@ impl Coordinator {
         Ok(())
     }
 
-    pub(super) fn remove_member(&mut self, id: &str, member_id: &str, now: i64) {
+    pub(super) fn remove_member(&mut self, id: &str, member_id: &str, change: Change, reason: Option<&str>, now: i64) {
         let Some(group) = self.groups.get_mut(id) else { return };
         let Some(member) = group.members.remove(member_id) else {
             return;
         };
+        let event = upset(group, change, Client::of_classic(&member));
+        self.history.add(id, event.with_reason(reason), now);
         if let Some(instance) = &member.instance_id {
             group.instances.remove(instance);
         }
@@ -604,6 +634,30 @@ impl Coordinator {
             GroupState::CompletingRebalance | GroupState::Stable => self.prepare_rebalance(id, now),
         }
     }
+}
+
+/// A change that begins a rebalance, unless the group is preparing one.
+fn upset(group: &Group, change: Change, client: Client) -> Event {
+    Event::new(change, Some(client), group.state != GroupState::PreparingRebalance)
+}
+
+fn rejoin_event(group: &Group, join: &Join) -> Event {
+    let protocol = group.protocol.as_deref().unwrap_or_default();
+    let subscription = join.protocols.subscription(protocol);
+    let before = group
+        .members
+        .get(&join.member_id)
+        .map(|member| member.protocols.subscription(protocol));
+    let change = if before.is_some_and(|before| have_same_topics(&before, &subscription)) {
+        Change::Rejoined
+    } else {
+        Change::Resubscribed
+    };
+    upset(
+        group,
+        change,
+        Client::new(&join.member_id, &join.client_id, &join.client_host),
+    )
 }
 
 /// Whether two subscriptions name the same topics. After a restart the rest differs: the partitions

@@ -30,6 +30,7 @@ use self::{
 use super::{
     classic::{Group, GroupState},
     error::GroupError,
+    history::{Change, GroupHistory, History},
     member::GroupMember,
     modern::{HeartbeatResult, ModernGroup},
     offsets::Committed,
@@ -37,7 +38,7 @@ use super::{
 };
 pub use super::{
     member::ReplyId,
-    requests::{Caller, Join, Joined, Synced},
+    requests::{Caller, Join, Joined, Leave, Synced},
 };
 
 /// Settings of the broker that concern groups.
@@ -162,6 +163,7 @@ pub struct Coordinator {
     accounts: Accounts,
     outputs: VecDeque<Output>,
     modern: Modern,
+    history: History,
 }
 
 impl Coordinator {
@@ -177,6 +179,7 @@ impl Coordinator {
             accounts: Accounts::default(),
             outputs: VecDeque::new(),
             modern: Modern::default(),
+            history: History::default(),
         }
     }
 
@@ -254,6 +257,12 @@ impl Coordinator {
         self.groups.get(id)
     }
 
+    /// The recent joins, departures and rebalances of a group.
+    #[must_use]
+    pub fn history(&self, id: &str, now: i64) -> GroupHistory {
+        self.history.of(id, now)
+    }
+
     /// All groups, sorted by id.
     pub fn groups(&self) -> impl Iterator<Item = &Group> {
         self.groups.values()
@@ -325,6 +334,7 @@ impl Coordinator {
     /// Takes a group out of the state, with its transactions.
     fn take_group(&mut self, id: &str) -> Option<Group> {
         let group = self.groups.remove(id)?;
+        self.history.forget(id);
         for producer_id in group.pending_offsets.producer_ids() {
             self.transactions.remove(&(producer_id, id.to_owned()));
         }
@@ -335,6 +345,7 @@ impl Coordinator {
     /// written to the log.
     pub fn unload(&mut self) {
         self.transactions.clear();
+        self.history = History::default();
         self.modern.drop_partial();
         // The next coordinator will not have these records, so no client may learn of them.
         self.outputs.retain(|output| !matches!(output, Output::Persist { .. }));
@@ -361,6 +372,7 @@ impl Coordinator {
     /// Ends loading. The sessions of the loaded members begin now, and so do the rebalances of
     /// groups that were written during one.
     pub fn loaded(&mut self, now: i64) {
+        self.history.on_loaded(now);
         let ids: Vec<String> = self.groups.keys().cloned().collect();
         self.modern.drop_partial();
         for id in ids {
@@ -487,14 +499,21 @@ impl Coordinator {
         let Some(group) = self.groups.get_mut(id) else { return };
         group.offered_ids.expire(now);
         let late_to_sync = group.state == GroupState::CompletingRebalance && group.sync_deadline <= now;
-        let expired: Vec<String> = group
+        let change = |member: &GroupMember| {
+            if member.session_deadline <= now {
+                Change::SessionExpired
+            } else {
+                Change::MissedRebalance
+            }
+        };
+        let expired: Vec<(String, Change)> = group
             .members
             .iter()
             .filter(|m| m.can_expire() && (m.session_deadline <= now || late_to_sync))
-            .map(|m| m.id.clone())
+            .map(|m| (m.id.clone(), change(m)))
             .collect();
-        for member in expired {
-            self.remove_member(id, &member, now);
+        for (member, change) in expired {
+            self.remove_member(id, &member, change, None, now);
         }
         let Some(group) = self.groups.get_mut(id) else { return };
         group.members.find_first_expiry();

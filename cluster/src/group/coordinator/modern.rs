@@ -261,6 +261,9 @@ impl Coordinator {
             });
         }
         self.modern.jobs.extend(effects.jobs);
+        for event in effects.events {
+            self.history.add(id, event, now);
+        }
         if modern.wants_share_work() {
             self.modern.share_work.insert(id.to_owned());
         }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{Job, pace::Pace};
-use crate::metadata::Image;
+use crate::{group::history::Event, metadata::Image};
 
 /// Key and value of a record.
 pub(crate) type Record = (Bytes, Option<Bytes>);
@@ -60,6 +60,7 @@ pub(crate) struct Effects {
     /// The group's own record is due. It is written once, however often the epoch has grown.
     pub(super) has_group_record: bool,
     pub(crate) jobs: Vec<Job>,
+    pub(crate) events: Vec<Event>,
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use super::{
 use crate::group::{
     GroupError,
     assignors::{Assignor, SIMPLE},
+    history::{Change, Event},
     offsets::Committed,
     requests::Caller,
     settings::GroupSettings,
@@ -248,7 +249,31 @@ impl ModernGroup {
         context.effects.has_group_record = true;
     }
 
-    pub(super) fn remove_member(&mut self, context: &mut ChangeContext<'_>, id: &str) {
+    /// Begins a new epoch because the subscribed topics have changed.
+    pub(super) fn follow_topics(&mut self, context: &mut ChangeContext<'_>) {
+        context
+            .effects
+            .events
+            .push(Event::new(Change::TopicsChanged, None, true));
+        self.bump_epoch(context, true);
+    }
+
+    pub(super) fn event(&self, change: Change, id: &str, begins_rebalance: bool) -> Event {
+        let client = self.member(id).map(|member| member.profile.client(id));
+        Event::new(change, client, begins_rebalance)
+    }
+
+    pub(super) fn remove_member(
+        &mut self,
+        context: &mut ChangeContext<'_>,
+        id: &str,
+        change: Change,
+        reason: Option<&str>,
+    ) {
+        context
+            .effects
+            .events
+            .push(self.event(change, id, true).with_reason(reason));
         self.roster.remove(id);
         context.effects.records.extend(self.keys.member_tombstones(id));
         self.bump_epoch(context, true);
@@ -269,10 +294,12 @@ impl ModernGroup {
     pub(crate) fn tick(&mut self, context: &mut ChangeContext<'_>) {
         while let Some(id) = self.roster.next_expired(context.now) {
             let is_silent = self.member(&id).is_some_and(|m| m.session_deadline <= context.now);
-            let timeout = if is_silent { "session" } else { "rebalance" };
-            let group = self.keys.group();
-            tracing::info!(group, member = id, "removed a member: its {timeout} timeout has passed");
-            self.remove_member(context, &id);
+            let change = if is_silent {
+                Change::SessionExpired
+            } else {
+                Change::MissedRebalance
+            };
+            self.remove_member(context, &id, change, None);
         }
         self.share.tick(context.now);
     }

@@ -9,7 +9,7 @@ use super::{
     member::{AWAY, PARTITION_BYTES, Partition, Phase},
     subscriptions::list_bytes,
 };
-use crate::group::{GroupError, pattern::Pattern, streams::Process};
+use crate::group::{GroupError, history::Change, pattern::Pattern, streams::Process};
 
 type Owned<'a> = Option<&'a BTreeSet<Partition>>;
 
@@ -202,7 +202,15 @@ impl ModernGroup {
             context.effects.records.push(self.keys.progress(member));
             context.effects.records.extend(self.keys.member_tombstones(replaced));
         }
-        if is_new || resubscribes || has_moved || self.assignor() != assignor {
+        let rebalances = is_new || resubscribes || has_moved || self.assignor() != assignor;
+        let change = match replaced {
+            _ if is_new => Some(Change::Joined),
+            Some(_) => Some(Change::Returned),
+            None if resubscribes => Some(Change::Resubscribed),
+            None => rebalances.then_some(Change::Rejoined),
+        };
+        (context.effects.events).extend(change.map(|change| self.event(change, id, rebalances)));
+        if rebalances {
             // A classic member would have to join a second time for a target that comes later.
             self.bump_epoch(context, resubscribes || !is_known || is_classic);
         }
@@ -356,8 +364,9 @@ impl ModernGroup {
         let id = &heartbeat.member_id;
         let is_away = self.find_sender(heartbeat)?.epoch == AWAY;
         if heartbeat.member_epoch != AWAY {
-            self.remove_member(context, id);
+            self.remove_member(context, id, Change::Left, None);
         } else if !is_away {
+            context.effects.events.push(self.event(Change::Paused, id, false));
             self.roster.update(id, |member, _| {
                 member.take_unwanted();
                 member.revoking.clear();

@@ -22,6 +22,7 @@ use uuid::Uuid;
 use super::{Assignment, Heartbeat};
 use crate::group::{
     assignors::Assignor,
+    history::Client,
     member::Protocols,
     streams::{
         Process, TaskOffsets,
@@ -101,6 +102,11 @@ pub(super) fn sorted(mut topics: Vec<String>) -> Arc<[String]> {
 }
 
 impl Profile {
+    /// The member with this id, as histories and causes of lag name it.
+    pub(crate) fn client(&self, id: &str) -> Client {
+        Client::new(id, &self.client_id, &self.client_host)
+    }
+
     /// This profile with what a heartbeat states. A member cannot become static later.
     pub(super) fn updated(&self, heartbeat: &Heartbeat) -> Self {
         let pattern = heartbeat.pattern.as_ref().or(self.pattern.as_ref());

@@ -20,8 +20,9 @@ use super::{
 use crate::{
     group::{
         GroupError,
+        history::Change,
         member::{GroupMember, Members, Protocols},
-        requests::{Caller, Join, Joined, Synced},
+        requests::{Caller, Join, Joined, Leave, Synced},
         settings::GroupSettings,
     },
     metadata::Image,
@@ -287,16 +288,16 @@ impl ModernGroup {
     pub(crate) fn classic_leave(
         &mut self,
         context: &mut ChangeContext<'_>,
-        id: &str,
-        instance_id: Option<&str>,
+        leave: Leave<'_>,
     ) -> Result<(), GroupError> {
-        let member = match instance_id {
+        let id = leave.member_id;
+        let member = match leave.instance_id {
             _ if self.is_share() => None,
             Some(instance) if id.is_empty() => self.roster.of_instance(instance),
-            _ => Some(self.roster.find(id, instance_id)?),
+            _ => Some(self.roster.find(id, leave.instance_id)?),
         };
         let id = member.ok_or(GroupError::UnknownMember)?.id.clone();
-        self.remove_member(context, &id);
+        self.remove_member(context, &id, Change::Left, leave.reason);
         Ok(())
     }
 }

@@ -177,7 +177,7 @@ impl ModernGroup {
         if !has_room {
             self.warn_of_no_room(context.now, "the topics that a pattern matches");
         } else if has_changed {
-            self.bump_epoch(context, true);
+            self.follow_topics(context);
         }
         self.catch_up(context);
     }

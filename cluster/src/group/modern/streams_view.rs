@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{EndpointPartitions, MemberStatus, ModernGroup, ModernMember, Profile, streams::StreamsState};
+use super::{Assignment, EndpointPartitions, MemberStatus, ModernGroup, ModernMember, Profile, streams::StreamsState};
 use crate::{
     group::streams::{Process, TaskIds, TaskOffsets, Tasks, Topology},
     metadata::Image,
@@ -150,6 +150,12 @@ impl StreamsMember<'_> {
     #[must_use]
     pub fn target(self) -> Tasks {
         Tasks::named(&self.member.target, self.topology)
+    }
+
+    /// The partitions that its active tasks read.
+    pub(crate) fn active_partitions(self, image: &Image) -> Assignment {
+        let inputs = self.inputs(&self.tasks().active, image).into_iter();
+        (inputs.filter_map(|(name, partitions)| Some((image.topic(&name)?.id, partitions)))).collect()
     }
 
     /// The partitions that `tasks` read, by topic. An input may have fewer partitions than there are tasks.

@@ -296,7 +296,7 @@ impl ModernGroup {
             self.planning.is_urgent = true;
             context.effects.has_group_record = true;
             if self.epoch == self.assignment_epoch || self.planning.running.is_some_and(|job| job.epoch == self.epoch) {
-                self.bump_epoch(context, true);
+                self.follow_topics(context);
             }
         }
         if self.is_target_due(context.now) {

@@ -26,6 +26,7 @@ mod writes;
 use std::{cell::RefCell, rc::Rc};
 
 use millrace_engine::Offset;
+use rkyv::{Archive, Deserialize, Serialize};
 
 pub use self::{
     acknowledge::{AcknowledgeError, Acknowledgement, Verdict},
@@ -53,6 +54,16 @@ const _: () = assert!(LARGE_RUNS_MAX < LARGE_BATCHES_MAX * 15 / 16);
 /// The share session that holds a lock.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Holder(pub u64);
+
+/// The state of the job at a share partition's start offset.
+#[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
+pub enum FirstJob {
+    Available,
+    Locked,
+    InBackoff,
+    /// It has failed for good, and its dead letter is not stored yet.
+    AwaitsLetter,
+}
 
 /// The settings that apply to a share partition.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -171,6 +182,34 @@ impl SharePartition {
     #[must_use]
     pub fn locked(&self) -> usize {
         self.runs.tally().locked
+    }
+
+    /// The state of the record at the start offset.
+    #[must_use]
+    pub fn first_job(&self) -> FirstJob {
+        match self.runs.from(self.runs.start()).next().map(|run| run.state) {
+            Some(RunState::Acquired { .. }) => FirstJob::Locked,
+            Some(RunState::Waiting { .. }) => FirstJob::InBackoff,
+            Some(RunState::Archiving(_)) => FirstJob::AwaitsLetter,
+            Some(RunState::Available | RunState::Acknowledged | RunState::Archived) | None => FirstJob::Available,
+        }
+    }
+
+    /// The `count` sessions that hold the oldest locks, in that order, each with its number of locked records.
+    #[must_use]
+    pub fn first_holders(&self, count: usize) -> Vec<(Holder, u64)> {
+        let mut holders: Vec<(Holder, u64)> = Vec::new();
+        for run in self.runs.search(|page| page.tally.locked > 0) {
+            let RunState::Acquired { holder, .. } = run.state else {
+                continue;
+            };
+            if let Some((_, records)) = holders.iter_mut().find(|(known, _)| *known == holder) {
+                *records += run.len() as u64;
+            } else if holders.len() < count {
+                holders.push((holder, run.len() as u64));
+            }
+        }
+        holders
     }
 
     /// Bytes of memory beyond the structure itself, including what retries of its records may need.

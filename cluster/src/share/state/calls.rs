@@ -4,7 +4,7 @@
 use rkyv::{Archive, Deserialize, Serialize};
 
 use super::{StateBatch, StateError};
-use crate::{lag, replica::message::Key};
+use crate::{position, replica::message::Key};
 
 /// Operations on one group's states in one partition of `__share_group_state`. No two operations
 /// name the same consumed partition.
@@ -119,7 +119,7 @@ impl Summary {
     /// Offsets below `end_offset` that are not done yet; `None` without a start offset.
     #[must_use]
     pub fn lag(&self, end_offset: i64) -> Option<i64> {
-        Some(lag::records(
+        Some(position::records(
             self.start_offset?,
             self.delivery_complete_count,
             end_offset,

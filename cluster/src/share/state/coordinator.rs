@@ -363,6 +363,12 @@ impl Coordinator {
         self.states.iter().map(|(key, state)| (key, state.summary()))
     }
 
+    /// The summary of one state, if it exists.
+    #[must_use]
+    pub fn summary_of(&self, key: &ShareKey) -> Option<Summary> {
+        self.states.get(key).map(|state| state.summary())
+    }
+
     /// The topics that have states, each once.
     pub fn topics(&self) -> impl Iterator<Item = Uuid> {
         let first_from = |topic| self.starting_at(topic).next().map(|(key, _)| key.partition.topic);

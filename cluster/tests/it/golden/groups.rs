@@ -186,3 +186,85 @@ fn group_1() {
         }
     }
 }
+
+#[test]
+fn lag_25() {
+    use millrace_cluster::{
+        lag::calls::{AgedRecord, Answer, Locks, LogFacts, Question, QueueFacts, Request, ThrottledFetcher},
+        metadata::record,
+        position::Pace,
+        share::partition::FirstJob,
+    };
+    let key = millrace_engine::PartitionKey {
+        topic: Uuid::from_bytes(*b"id of this topic"),
+        partition: 7,
+    };
+    let request = Request {
+        questions: vec![
+            Question::Log { key: key.into() },
+            Question::record(key, 40),
+            Question::share_start("workers of orders", key),
+            Question::queue("w", key),
+            Question::Throttled,
+        ],
+        patience_ms: 500,
+    };
+    let queue = |first_job| {
+        Answer::Queue(QueueFacts {
+            pace: Pace {
+                idle_ms: 1,
+                records: 2,
+                span_ms: 3,
+            },
+            first_job,
+            locked: 40,
+            holders: vec![Locks {
+                member: "worker".into(),
+                jobs: 30,
+            }],
+        })
+    };
+    let mut answers = vec![
+        Answer::Unknown,
+        Answer::Log(LogFacts {
+            start: 3,
+            high_watermark: 90,
+            last_stable_offset: 80,
+            open_producer: Some(1_000),
+            expiring_below: 20,
+            waits_for_shares: true,
+        }),
+        Answer::Record(Some(AgedRecord { offset: 41, age_ms: 9 })),
+        Answer::Record(None),
+        Answer::ShareStart {
+            offset: Some(5),
+            finished: 2,
+        },
+        Answer::Throttled(vec![ThrottledFetcher {
+            client_id: "app".into(),
+            host: "10.0.0.7".into(),
+            throttled_ms: 700,
+        }]),
+    ];
+    answers.extend(
+        [
+            FirstJob::Available,
+            FirstJob::Locked,
+            FirstJob::InBackoff,
+            FirstJob::AwaitsLetter,
+        ]
+        .map(queue),
+    );
+    super::check(
+        "lag-request-25",
+        &[("request", request)],
+        record::encode,
+        record::decode,
+    );
+    super::check(
+        "lag-answers-25",
+        &[("answers", answers)],
+        record::encode,
+        record::decode,
+    );
+}

@@ -186,6 +186,29 @@ impl<H: Host> Shard<H> {
             .await
     }
 
+    /// The header of the first batch with records, from the one that holds `offset` up to `until`. Markers and
+    /// gaps are passed.
+    ///
+    /// # Errors
+    /// As [`read`](Self::read).
+    pub async fn first_header(
+        &self,
+        key: PartitionKey,
+        offset: Offset,
+        until: Offset,
+    ) -> Result<Option<BatchHeader>, ReadError> {
+        let mut found = None;
+        let mut look = |batch: FoundBatch<'_>| {
+            let header = batch.header();
+            // Compaction keeps a producer's last batch, even without records.
+            found = (header.format == PayloadFormat::KafkaV2 && header.record_count > 0).then_some(*header);
+            found.is_none()
+        };
+        self.find_below(key, offset, |_| until, &Room::unlimited(), &mut look)
+            .await?;
+        Ok(found)
+    }
+
     /// As [`visit`](Self::visit), below the offset that `limit` gives when the call begins, and up
     /// to the first batch that does not fit in `room`. It shows gaps, too.
     pub(in crate::shard) async fn visit_below(

@@ -26,11 +26,14 @@ use millrace_cluster::{
     group::{
         Coordinator, GroupConfig, GroupError, GroupMemory,
         classic::Group,
-        coordinator::{Caller, Join, Joined, Synced},
+        coordinator::{Caller, Join, Joined, Leave, Synced},
     },
     metadata::Image,
 };
-use millrace_engine::{host::Host, sync::Budget};
+use millrace_engine::{
+    host::Host,
+    sync::{Budget, Permit},
+};
 use millrace_settings::BrokerSettings;
 use uuid::Uuid;
 
@@ -81,6 +84,8 @@ pub struct GroupsDriver<P: Platform = LinuxQuic> {
     jobs: Rc<Jobs<P>>,
     creating: Rc<Budget>,
     no_room: LogRateLimiter,
+    /// Memory for the copies of offsets that surveys of lag make.
+    surveys: Rc<Budget>,
 }
 
 fn config(settings: &BrokerSettings, memory_max: GroupMemory) -> GroupConfig {
@@ -127,6 +132,7 @@ impl<P: Platform> GroupsDriver<P> {
             jobs: Jobs::new(),
             creating: Budget::new(1),
             no_room: LogRateLimiter::default(),
+            surveys: Budget::new(memory_max.offsets as u64),
         }
     }
 
@@ -188,6 +194,11 @@ impl<P: Platform> GroupsDriver<P> {
     /// The memory of all groups, and the amounts from which something new may be refused.
     pub(crate) fn memory(&self) -> (GroupMemory, GroupMemory) {
         (self.empty.taken(), self.empty.memory_max_for_new())
+    }
+
+    /// Waits until there is memory for a copy of all offsets. The copies take no more than the offsets may.
+    pub(crate) async fn reserve_survey(&self) -> Permit {
+        self.surveys.acquire(self.empty.taken().offsets as u64).await
     }
 
     /// Creates `__consumer_offsets` unless it exists.
@@ -319,20 +330,20 @@ impl<P: Platform> GroupsDriver<P> {
         }
     }
 
-    /// Handles LeaveGroup, with a result for each member, given by member id and instance id.
+    /// Handles LeaveGroup, with a result for each member.
     ///
     /// # Errors
     /// [`GroupError::NotCoordinator`] or [`GroupError::Loading`].
-    pub async fn leave(
+    pub async fn leave<'a>(
         &self,
         replication: &Rc<Replication<P>>,
         group: &str,
-        members: &[(&str, Option<&str>)],
+        members: &[impl Into<Leave<'a>> + Copy],
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
         let leave = |state: &mut Coordinator, now| {
             let members = members.iter();
             members
-                .map(|(id, instance)| state.leave(group, id, *instance, now))
+                .map(|member| state.leave_with_reason(group, (*member).into(), now))
                 .collect()
         };
         Ok(match self.find(replication, group).await? {

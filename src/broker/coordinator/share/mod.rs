@@ -29,7 +29,7 @@ use millrace_engine::{LeaderEpoch, PartitionKey, host::Host, sync::Usage};
 use self::machine::Machine;
 use super::{
     groups::Metadata,
-    runtime::{Instance, Runtime, StateMachine, memory_of_shard},
+    runtime::{Instance, Runtime, StateMachine, Unavailable, memory_of_shard},
 };
 use crate::{
     error::BrokerError,
@@ -178,11 +178,23 @@ impl<P: Platform> ShareCoordinator<P> {
     pub(crate) async fn tally(&self, tally: &mut Tally) {
         for states in self.runtime.serving() {
             if states.check_active().is_ok() {
-                states.look(|machine| (machine.state.summaries()).for_each(|(key, state)| tally.add_share(key, state)));
+                states.look(|machine| {
+                    for (key, state) in machine.state.summaries() {
+                        let settings = || self.replication.context.group_settings(&key.group);
+                        tally.add_share(key, state, || settings().share.begins_at_start());
+                    }
+                });
                 tally.note_share_coordinator(states.key().partition);
             }
             self.replication.context.host.yield_now().await;
         }
+    }
+
+    /// The summary of a state in one of those partitions, if it exists.
+    pub(crate) fn summary(&self, index: u32, key: &ShareKey) -> Result<Option<Summary>, Unavailable> {
+        let states = self.runtime.instance(index).ok_or(Unavailable::NotCoordinator)?;
+        states.check_active()?;
+        Ok(states.look(|machine| machine.state.summary_of(key)))
     }
 
     /// The start offsets in one of those partitions; `None` once that leadership has ended.

@@ -99,7 +99,7 @@ fn right<'a>(command: &'a AdminCommand, ask: &Ask) -> Right<'a> {
             Rules::List => Right::OnEach,
             Rules::Set { prefix, .. } | Rules::Delete { prefix } => Right::Change("RULE", format!("{prefix}*")),
         },
-        AdminCommand::Schemas(_) => Right::OnEach,
+        AdminCommand::Schemas(_) | AdminCommand::Lag(_) => Right::OnEach,
     }
 }
 

@@ -7,6 +7,7 @@ use super::{
     clients::ClientsQuery,
     cores::{self, CoresChange, CoresQuery},
     health::HealthQuery,
+    lag::LagQuery,
     rules,
     set_aside::{self, SetAsideQuery},
     survival::SurvivalQuery,
@@ -42,6 +43,7 @@ pub enum AdminCommand {
     Survival(SurvivalQuery),
     Usage(UsageQuery),
     Jobs(JobsQuery),
+    Lag(LagQuery),
     Schemas(ApiRequest),
 }
 
@@ -67,6 +69,7 @@ impl AdminCommand {
             SurvivalQuery::NAME => Self::Survival(serde_json::from_slice(json)?),
             UsageQuery::NAME => Self::Usage(serde_json::from_slice(json)?),
             JobsQuery::NAME => Self::Jobs(serde_json::from_slice(json)?),
+            LagQuery::NAME => Self::Lag(serde_json::from_slice(json)?),
             ApiRequest::NAME => Self::Schemas(serde_json::from_slice(json)?),
             other => {
                 let name = other.chars().take(SHOWN_MAX).collect();
@@ -131,6 +134,7 @@ impl AdminCommand {
             Self::Survival(_) => SurvivalQuery::NAME,
             Self::Usage(_) => UsageQuery::NAME,
             Self::Jobs(_) => JobsQuery::NAME,
+            Self::Lag(_) => LagQuery::NAME,
             Self::Schemas(_) => ApiRequest::NAME,
             Self::ChangeCores(change) => match change.action {
                 cores::Action::Pin { .. } => "cores.pin",

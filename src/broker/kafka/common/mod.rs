@@ -13,6 +13,7 @@ pub mod dead_letters;
 pub(super) mod delegation;
 pub mod features;
 pub mod health;
+pub mod lag;
 pub(super) mod members;
 pub(crate) mod operations;
 pub mod quota_entities;

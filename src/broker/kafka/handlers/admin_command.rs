@@ -146,6 +146,7 @@ async fn run<P: NodePlatform>(
             topics.retain(|jobs| Ask::new(service, peer).topic(Operation::Describe, &jobs.topic));
             json(&topics)
         }
+        AdminCommand::Lag(query) => json(&query.run(service, &Ask::new(service, peer)).await?),
         AdminCommand::Schemas(request) => {
             let refused = |error: MailboxError| CommandError::Refused {
                 reason: error.to_string(),

@@ -17,6 +17,7 @@ use std::{
 
 use millrace_cluster::{
     group::settings::IsolationLevel,
+    position::Progress,
     share::{
         dead_letters::DeadLetterError,
         partition::{ShareLimits, SharePartition, Version, Waits},
@@ -79,6 +80,8 @@ pub(super) struct Instance<P: Platform> {
     pub(super) commits: ThresholdList<Version>,
     /// When a fetch last left the queue.
     pub(super) used_ms: Cell<i64>,
+    /// Of the start offset.
+    pub(super) progress: Cell<Progress>,
     pub(super) sizes: Cell<Sizes>,
     pub(super) room: RefCell<Room>,
     failed_jobs: Rc<FailedJobs>,
@@ -127,6 +130,7 @@ impl<P: Platform> Instance<P> {
             committed: Cell::default(),
             commits: ThresholdList::default(),
             used_ms: Cell::new(replication.context.monotonic_ms()),
+            progress: Cell::new(Progress::new(replication.context.monotonic_ms())),
             sizes: Cell::default(),
             room: RefCell::new(Room::new(memory, group)),
             failed_jobs: Rc::clone(failed_jobs),
@@ -202,7 +206,13 @@ impl<P: Platform> Instance<P> {
         let expiry_before = state.next_expiry_ms();
         state.set_limits(self.refresh_limits());
         state.set_waits(self.waits.get());
+        let start_before = state.start_offset();
         let result = change(state);
+        if state.start_offset() > start_before {
+            let mut progress = self.progress.get();
+            progress.on_move(state.start_offset() - start_before, self.replication.context.turn_ms());
+            self.progress.set(progress);
+        }
         let log_start = self.slot.log_start();
         state.skip_below(log_start);
         let change = FailureContext {

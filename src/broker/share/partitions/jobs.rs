@@ -2,7 +2,8 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use millrace_engine::{Offset, sync::Usage};
+use millrace_cluster::{lag::calls::QueueFacts, share::partition::Holder};
+use millrace_engine::{Offset, PartitionKey, sync::Usage};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -216,6 +217,25 @@ impl<P: Platform> SharePartitions<P> {
             discarded: self.failed_jobs.discarded_total(),
             crowded_partitions: instances.filter(|instance| waiting(instance).is_crowded).count() as u64,
         }
+    }
+
+    /// The facts of a share partition that is in memory, and its first holders, whom the caller has to name.
+    pub(crate) fn queue_facts(
+        &self,
+        group: &str,
+        key: PartitionKey,
+        holders_max: usize,
+    ) -> Option<(QueueFacts, Vec<(Holder, u64)>)> {
+        let instance = self.find(group, key)?;
+        instance.with_state(|state| {
+            let facts = QueueFacts {
+                pace: instance.progress.get().pace(self.replication.context.monotonic_ms()),
+                first_job: state.first_job(),
+                locked: state.locked() as u64,
+                holders: Vec::new(),
+            };
+            (facts, state.first_holders(holders_max))
+        })
     }
 
     /// The most records of one share partition whose dead letters cannot be stored, and the number that stops it.

@@ -70,6 +70,7 @@ macro_rules! described {
             partitions: partitions($cluster, &$positions, assigned, $group_type == SHARE)?,
             jobs: None,
             streams: None,
+            lateness: None,
         }
     }};
 }

@@ -83,6 +83,7 @@ pub(super) fn describe(cluster: &mut Cluster, group: &ByteString) -> Result<Opti
         partitions: partitions(cluster, &positions, assigned, false)?,
         jobs: None,
         streams: Some(application),
+        lateness: None,
     }))
 }
 
@@ -104,6 +105,7 @@ fn describe_listed(cluster: &mut Cluster, group: &ByteString) -> Result<Option<D
         partitions: partitions(cluster, &positions, Assigned::new(), false)?,
         jobs: None,
         streams: None,
+        lateness: None,
     }))
 }
 

@@ -4,7 +4,10 @@ use std::rc::Rc;
 
 use futures_lite::future::zip;
 use millrace_broker::shard::topics::OFFSETS_TOPIC;
-use millrace_cluster::access::acl::{CLUSTER, Operation, ResourceType};
+use millrace_cluster::{
+    access::acl::{CLUSTER, Operation, ResourceType},
+    lag::verdict::Lateness,
+};
 use serde::Serialize;
 
 use super::lag::{self, Lag, VisibleTopics};
@@ -21,7 +24,16 @@ use crate::console::{
     viewer::Viewer,
 };
 
-const COLUMNS: &[&str] = &["id", "type", "state", "members", "topics", "coordinator", "lag"];
+const COLUMNS: &[&str] = &[
+    "id",
+    "type",
+    "state",
+    "members",
+    "topics",
+    "coordinator",
+    "lag",
+    "age_ms",
+];
 const TYPES: &[&str] = &["classic", "consumer", "share", "streams"];
 const STATES: &[&str] = &[
     "Empty",
@@ -59,6 +71,8 @@ struct Row<'a> {
     topics: Option<usize>,
     #[serde(flatten)]
     lag: Lag,
+    #[serde(flatten)]
+    lateness: Lateness,
 }
 
 pub(in crate::console) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Query) -> Reply {
@@ -95,6 +109,11 @@ pub(in crate::console) async fn list(console: &Rc<Console>, viewer: &Viewer, mut
             members: (may_describe && visible.shows_members(group)).then_some(group.member_count),
             topics: lags.map(|lags| lags.len()),
             lag,
+            lateness: if may_describe {
+                visible.lateness(group, topic.as_deref(), lag)
+            } else {
+                Lateness::default()
+            },
         }));
     }
     rows.sort_unstable_by_key(|row| row.id);
@@ -125,6 +144,7 @@ fn key<'a>(row: &'a Row<'_>, column: &'static str) -> Key<'a> {
         "topics" => row.topics.into(),
         "coordinator" => row.coordinator.into(),
         "lag" => row.lag.lag.into(),
+        "age_ms" => row.lateness.age_ms.into(),
         _ => Key::Text(row.id),
     }
 }

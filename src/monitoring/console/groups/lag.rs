@@ -11,7 +11,7 @@ use std::{
 use millrace_cluster::{
     access::acl::{Operation, ResourceType},
     group::modern::GroupType,
-    lag,
+    lag::{self, Cause, verdict::Lateness},
     metadata::TopicImage,
 };
 use serde::Serialize;
@@ -50,7 +50,7 @@ impl Lag {
         let plural = if count == 1 { "" } else { "s" };
         (count > 0).then(|| {
             let reason = "a partition has no leader, or its leader or share coordinator has not answered";
-            format!("the lag of {count} offset{plural} is unknown: {reason}")
+            format!("the lag of {count} partition{plural} is unknown: {reason}")
         })
     }
 }
@@ -104,6 +104,22 @@ impl<'a> VisibleTopics<'a> {
         group.is(GroupType::Classic) || topics.all(&mut may_describe)
     }
 
+    /// The age and the cause of a group's lag in the visible topics, or in `only` one. It is `lag` behind there.
+    pub(super) fn lateness(&mut self, group: &'a GroupCopy, only: Option<&str>, lag: Lag) -> Lateness {
+        let Some(verdicts) = &group.verdicts else {
+            let reason = "its coordinator has not found it in time, or `millrace cluster upgrade` is due";
+            return Lateness {
+                age_ms: None,
+                cause: (lag.lag > Some(0)).then(|| Cause::unknown(reason)),
+            };
+        };
+        let wanted = verdicts
+            .iter()
+            .filter(|verdict| only.is_none_or(|name| name == verdict.topic));
+        let visible = Vec::from_iter(wanted.filter(|verdict| self.get(&verdict.topic).is_some()));
+        Lateness::of(visible.into_iter(), self.shows_members(group))
+    }
+
     /// The visible topics in which a group has offsets or assigned partitions, with its lag in each.
     pub(super) fn lags(&mut self, group: &'a GroupCopy, ends: &HighWatermarks) -> BTreeMap<&'a str, Lag> {
         let mut lags = BTreeMap::new();
@@ -111,7 +127,7 @@ impl<'a> VisibleTopics<'a> {
             let assigned = group.assigned.iter().filter(|name| self.get(name).is_some());
             lags.extend(assigned.map(|name| (name.as_str(), Lag::default())));
         }
-        for (name, positions) in group.positions.iter().filter(|(_, all)| !all.is_empty()) {
+        for (name, positions) in (group.positions.iter()).filter(|(_, all)| group.begins_at_start || !all.is_empty()) {
             if let Some(topic) = self.get(name) {
                 let each = positions.iter().map(|at| Lag::at(*at, ends.get(&topic.key(at.0))));
                 lags.insert(name.as_str(), each.sum());
@@ -130,12 +146,18 @@ impl<'a> VisibleTopics<'a> {
     }
 }
 
-/// The partitions of an assigned topic in which a group has no commit, each at its log start.
+/// The partitions of an assigned topic in which a group has no commit, or that a share group has yet to begin, each at
+/// its log start.
 pub(super) fn without_commit(group: &GroupCopy, topic: &TopicImage, ends: &HighWatermarks) -> Vec<Position> {
-    if group.is(GroupType::Share) || group.assigned.binary_search(&topic.name).is_err() {
+    let of_topic = group.positions.iter().filter(|(name, _)| *name == topic.name);
+    let is_read = if group.is(GroupType::Share) {
+        group.begins_at_start && of_topic.clone().next().is_some()
+    } else {
+        group.assigned.binary_search(&topic.name).is_ok()
+    };
+    if !is_read {
         return Vec::new();
     }
-    let of_topic = group.positions.iter().filter(|(name, _)| *name == topic.name);
     let committed: HashSet<u32> = of_topic.flat_map(|(_, all)| all).map(|at| at.0).collect();
     (0..topic.partition_count())
         .filter(|index| !committed.contains(index))

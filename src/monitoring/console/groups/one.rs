@@ -8,8 +8,12 @@ use millrace_broker::{
     share::partitions::jobs::Jobs,
 };
 use millrace_cluster::{
-    access::acl::{Operation, ResourceType},
-    group::modern::GroupType,
+    access::{
+        acl::{Operation, ResourceType},
+        letter_topics,
+    },
+    group::{history::ShownEvent, modern::GroupType},
+    lag::verdict::Lateness,
     metadata::NodeId,
 };
 use serde::Serialize;
@@ -31,7 +35,7 @@ use crate::console::{
     viewer::Viewer,
 };
 
-const COLUMNS: &[&str] = &["topic", "partition", "committed", "end", "lag", "member"];
+const COLUMNS: &[&str] = &["topic", "partition", "committed", "end", "lag", "age_ms", "member"];
 /// Members in a response, by default and at most.
 const MEMBERS_DEFAULT: usize = 100;
 const MEMBERS_MAX: usize = 1_000;
@@ -51,9 +55,15 @@ struct GroupPage<'a> {
     epoch: Option<i32>,
     #[serde(flatten)]
     lag: Lag,
+    #[serde(flatten)]
+    lateness: Lateness,
+    /// ACLs hide it with the members.
+    history: &'a [ShownEvent],
     /// Only a share group has these.
     #[serde(skip_serializing_if = "Option::is_none")]
     jobs: Option<Jobs>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queue: Option<Queue<'a>>,
     /// Only a streams group has one, and ACLs hide it with the members.
     #[serde(skip_serializing_if = "Option::is_none")]
     topology: Option<&'a TopologyCopy>,
@@ -63,6 +73,16 @@ struct GroupPage<'a> {
     members: Vec<MemberCopy>,
     #[serde(flatten)]
     page: Page<Row<'a>>,
+}
+
+/// What else is known of a share group's jobs.
+#[derive(Serialize, Default)]
+struct Queue<'a> {
+    locked: u64,
+    /// Those of the workers with the oldest locks, by member id. ACLs hide them with the members.
+    locked_by: BTreeMap<&'a str, u64>,
+    /// The topics that have its dead letters.
+    letter_topics: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -80,6 +100,7 @@ struct Row<'a> {
     committed: Option<i64>,
     end: Option<i64>,
     lag: Option<i64>,
+    age_ms: Option<i64>,
     member: Option<&'a str>,
     client_id: Option<&'a str>,
 }
@@ -149,13 +170,41 @@ pub(in crate::console) async fn describe(console: &Rc<Console>, viewer: &Viewer,
         assignor: details.and_then(|details| details.assignor.as_deref()),
         epoch: details.map(|details| details.epoch),
         lag,
+        lateness: visible.lateness(group, None, lag),
+        history: details.map_or(&[][..], |details| &details.history),
         jobs: is_shared.then(|| Jobs::sum(&jobs)),
+        queue: is_shared.then(|| queue(viewer, group, &lags, details.is_some())),
         topology: details.and_then(|details| details.topology.as_ref()),
         topics: lags.iter().map(|(&topic, &lag)| TopicLag { topic, lag }).collect(),
         members_total: details.map(|details| details.members.len()),
         members: shown.collect(),
         page: list.page(rows(group, members, &lags, &mut visible, &ends), keep, key),
     })
+}
+
+/// `lags` has the visible topics.
+fn queue<'a>(viewer: &Viewer, group: &'a GroupCopy, lags: &BTreeMap<&str, Lag>, shows_members: bool) -> Queue<'a> {
+    let mut queue = Queue::default();
+    for verdict in group
+        .verdicts
+        .iter()
+        .flatten()
+        .filter(|verdict| lags.contains_key(verdict.topic.as_str()))
+    {
+        queue.locked = queue.locked.saturating_add(verdict.locked);
+        for (member, jobs) in verdict.locked_by.iter().filter(|_| shows_members) {
+            let sum = queue.locked_by.entry(member).or_default();
+            *sum = sum.saturating_add(*jobs);
+        }
+    }
+    let named = group.details.iter().filter_map(|details| details.letter_topic.clone());
+    let named = named.filter(|_| viewer.may(Operation::DescribeConfigs, ResourceType::Group, &group.id));
+    let all = named.chain(lags.keys().map(|topic| letter_topics::own_topic(topic)));
+    let is_visible = |name: &String| {
+        viewer.view.image.topic(name).is_some() && viewer.may(Operation::Describe, ResourceType::Topic, name)
+    };
+    queue.letter_topics = all.filter(is_visible).collect();
+    queue
 }
 
 /// The partition of `__consumer_offsets` that has a group, and its leader.
@@ -214,6 +263,13 @@ fn rows<'a>(
             update(&topic.name, position.0, &|row| row.lag = Lag::at(position, row.end).lag);
         }
     }
+    for verdict in group.verdicts.iter().flatten() {
+        for partition in verdict.partitions.iter().filter(|partition| partition.age_ms.is_some()) {
+            update(&verdict.topic, partition.partition, &|row| {
+                row.age_ms = partition.age_ms
+            });
+        }
+    }
     for member in members {
         // A partition of a share group belongs to no single member.
         let owner = (!group.is(GroupType::Share)).then_some(member);
@@ -234,6 +290,7 @@ fn key<'a>(row: &'a Row<'_>, column: &'static str) -> Key<'a> {
         "committed" => row.committed.into(),
         "end" => row.end.into(),
         "lag" => row.lag.into(),
+        "age_ms" => row.age_ms.into(),
         "member" => row.member.map_or(Key::Unknown, Key::Text),
         _ => Key::Text(row.topic),
     }

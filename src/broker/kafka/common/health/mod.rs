@@ -5,5 +5,6 @@ mod node;
 mod problems;
 mod saturation;
 
-pub use node::{HealthQuery, HealthReport, NodeNotices, OfflineParts, ShardHealth, Sight, visible_jobs};
+pub use millrace_cluster::sight::Sight;
+pub use node::{HealthQuery, HealthReport, NodeNotices, OfflineParts, ShardHealth, visible_jobs};
 pub use problems::{ClusterFacts, ClusterProblem, job_problems};

@@ -1,11 +1,14 @@
 //! What a node reports of its health. Consoles and commands of other versions read it, so fields are only added.
 
-use std::{io, rc::Rc};
+use std::{io, rc::Rc, time::Duration};
 
+use futures_lite::future;
 use millrace_cluster::{
-    access::acl::{CLUSTER, Operation, ResourceType},
+    access::acl::Operation,
     health::PartitionCounts,
+    lag::verdict::RetentionRisk,
     metadata::{Image, TopicImage},
+    sight::Sight,
 };
 use millrace_engine::{PartitionKey, host::Host};
 use serde::{Deserialize, Serialize};
@@ -15,6 +18,7 @@ use crate::{
     commands::{Arguments, CommandError},
     kafka::{
         common::{
+            lag::Survey,
             set_aside::{Listed, Listing},
             usage::{self, LimitUsage},
         },
@@ -27,19 +31,13 @@ use crate::{
 
 /// Replicas that a shard visits before other tasks run: each takes some 500 ns in a cold cache.
 const LOOKED_AT_ONCE: usize = 64;
-
-/// The rights of whoever is shown a report.
-pub trait Sight {
-    fn allows(&self, wanted: Operation, resource: ResourceType, name: &str) -> bool;
-
-    fn sees_topic(&self, name: &str) -> bool {
-        self.allows(Operation::Describe, ResourceType::Topic, name)
-    }
-
-    fn sees_cluster(&self, wanted: Operation) -> bool {
-        self.allows(wanted, ResourceType::Cluster, CLUSTER)
-    }
-}
+/// Time that the partitions' leaders have to tell a console where their logs start. The whole search has twice as
+/// much, because the console waits a second for this shard.
+const CONSOLE_PATIENCE: Duration = Duration::from_millis(400);
+/// The same for a command.
+const COMMAND_PATIENCE: Duration = Duration::from_millis(1_500);
+/// Groups and topics that a report or a list names as at risk from retention.
+pub(super) const RISKS_MAX: usize = 10;
 
 /// What one shard knows, before anything is hidden.
 pub struct ShardHealth {
@@ -52,12 +50,27 @@ pub struct ShardHealth {
     jobs: Vec<TopicJobs>,
     /// Of the first shard only.
     set_aside: Option<io::Result<Listing>>,
+    /// Only the first shard has any. `None` if the search for them has taken too long.
+    retention_risks: Option<Vec<RetentionRisk>>,
     is_disk_full: bool,
 }
 
 impl ShardHealth {
     pub async fn of(service: Rc<Service<impl NodePlatform>>) -> Self {
+        Self::within(service, CONSOLE_PATIENCE).await
+    }
+
+    async fn within(service: Rc<Service<impl NodePlatform>>, patience: Duration) -> Self {
         let context = &service.context;
+        let mut retention_risks = Some(Vec::new());
+        if service.node.is_coordinator() {
+            let found = async { Some(Survey::retention_risks(&service, patience).await) };
+            let late = async {
+                context.sleep(2 * patience).await;
+                None
+            };
+            retention_risks = future::or(found, late).await;
+        }
         let mut offline_replicas = Vec::new();
         let mut failing_uploads = Vec::new();
         for some in context.engine.partitions().chunks(LOOKED_AT_ONCE) {
@@ -81,6 +94,7 @@ impl ShardHealth {
             long_waits: service.admission.long_waits(context.now()),
             jobs: service.node.shares.jobs(|_| true),
             set_aside: service.node.is_coordinator().then(|| Listing::of_node(context)),
+            retention_risks,
             is_disk_full: context.engine.is_disk_full(),
         }
     }
@@ -134,6 +148,15 @@ pub struct NodeNotices {
     pub saturation: Option<Saturation>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub jobs: Vec<TopicJobs>,
+    /// The worst cases among the groups that it coordinates.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub retention_risks: Vec<RetentionRisk>,
+    /// The number of further ones, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub more_retention_risks: Option<usize>,
+    /// The search for those has taken too long.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_unchecked_groups: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_disk_full: bool,
 }
@@ -148,6 +171,8 @@ impl NodeNotices {
         let upload_problems = count_visible(shards().flat_map(|shard| &shard.failing_uploads), image, sight);
         let set_aside = shards().find_map(|shard| shard.set_aside.as_ref()?.as_ref().ok());
         let entries = set_aside.iter().flat_map(|listing| &listing.entries);
+        let mut risks = (shards().flat_map(|shard| shard.retention_risks.iter().flatten()))
+            .filter(|risk| sight.sees_group(&risk.group) && sight.sees_topic(&risk.topic));
         Self {
             near_limits: usage::fullest(limits.filter(|row| row.is_near()).cloned()),
             store_problem: store_problem.map(|problem| shown(problem).to_owned()),
@@ -156,6 +181,9 @@ impl NodeNotices {
             set_aside_entries: entries.filter(|entry| entry.is_visible(sight)).cloned().collect(),
             saturation: Saturation::of(shards().map(|shard| &shard.long_waits[..]), describes_cluster),
             jobs: visible_jobs(shards().flat_map(|shard| &shard.jobs), sight),
+            retention_risks: risks.by_ref().take(RISKS_MAX).cloned().collect(),
+            more_retention_risks: Some(risks.count()).filter(|count| *count > 0),
+            has_unchecked_groups: shards().any(|shard| shard.retention_risks.is_none()),
             is_disk_full: shards().any(|shard| shard.is_disk_full),
         }
     }
@@ -171,9 +199,7 @@ impl Listed {
 /// Sums up reports, and leaves out the groups and topics that may not be described.
 pub fn visible_jobs<'a>(reports: impl Iterator<Item = &'a TopicJobs>, sight: &impl Sight) -> Vec<TopicJobs> {
     let mut all = TopicJobs::merge(reports.cloned());
-    all.retain(|jobs| {
-        sight.allows(Operation::Describe, ResourceType::Group, &jobs.group) && sight.sees_topic(&jobs.topic)
-    });
+    all.retain(|jobs| sight.sees_group(&jobs.group) && sight.sees_topic(&jobs.topic));
     all
 }
 
@@ -201,7 +227,7 @@ impl HealthReport {
     ) -> Result<Self, CommandError> {
         let mut shards = Vec::new();
         for shard in 0..service.router.shards() {
-            let look = |service: Rc<Service<P>>| ShardHealth::of(service);
+            let look = |service: Rc<Service<P>>| ShardHealth::within(service, COMMAND_PATIENCE);
             let health = service.router.call(service, shard, look).await?;
             if let Some(Err(error)) = health.set_aside {
                 return Err(error.into());

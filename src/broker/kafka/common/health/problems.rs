@@ -1,10 +1,10 @@
 //! Turns the facts about a cluster into its list of problems.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
-use millrace_cluster::{health::PartitionCounts, metadata::NodeId};
+use millrace_cluster::{health::PartitionCounts, lag::verdict::RetentionRisk, metadata::NodeId};
 
-use super::{NodeNotices, OfflineParts, saturation::Saturation};
+use super::{NodeNotices, OfflineParts, node::RISKS_MAX, saturation::Saturation};
 use crate::{kafka::common::usage::NearLimit, share::partitions::jobs::TopicJobs};
 
 /// Problems of share groups that a list names.
@@ -51,6 +51,12 @@ pub enum ClusterProblem<'a> {
     UnderReplicated { count: usize },
     #[error("{sentence}")]
     Jobs { sentence: String },
+    #[error("{}", risk.sentence())]
+    Retention { risk: &'a RetentionRisk },
+    #[error("retention has deleted unread records, or soon will, in {count} more cases of a group and a topic")]
+    MoreRetention { count: usize },
+    #[error("node {node} could not check in time whether retention overtakes its groups: it has too many, or is busy")]
+    UncheckedGroups { node: NodeId },
     #[error("{limit}")]
     NearLimit { limit: NearLimit },
 }
@@ -84,6 +90,9 @@ impl ClusterProblem<'_> {
             | Self::UnderMinIsr { .. }
             | Self::UnderReplicated { .. }
             | Self::Jobs { .. }
+            | Self::Retention { .. }
+            | Self::MoreRetention { .. }
+            | Self::UncheckedGroups { .. }
             | Self::NearLimit { .. } => false,
         }
     }
@@ -131,10 +140,24 @@ impl<'a> ClusterFacts<'a> {
         all.extend(any(counts.under_replicated).map(|count| ClusterProblem::UnderReplicated { count }));
         let sentences = job_problems(&self.jobs).into_iter();
         all.extend(sentences.map(|sentence| ClusterProblem::Jobs { sentence }));
+        all.extend(self.retention_problems());
         let tables = (self.nodes.iter()).map(|(node, (_, notices))| (node.0, &notices.near_limits[..]));
         let near = NearLimit::among(tables).into_iter();
         all.extend(near.map(|limit| ClusterProblem::NearLimit { limit }));
         all
+    }
+
+    fn retention_problems(&self) -> Vec<ClusterProblem<'a>> {
+        let notices = || self.nodes.values().map(|(_, notices)| *notices);
+        let mut risks = Vec::from_iter(notices().flat_map(|notices| &notices.retention_risks));
+        risks.sort_by_key(|risk| Reverse((risk.deleted, risk.expiring)));
+        let unnamed: usize = notices().filter_map(|notices| notices.more_retention_risks).sum();
+        let more = any(unnamed + risks.len().saturating_sub(RISKS_MAX));
+        let named = risks.into_iter().take(RISKS_MAX);
+        let named = named.map(|risk| ClusterProblem::Retention { risk });
+        named
+            .chain(more.map(|count| ClusterProblem::MoreRetention { count }))
+            .collect()
     }
 }
 
@@ -154,6 +177,7 @@ fn of_node<'a>(node: NodeId, offline: &'a OfflineParts, notices: &'a NodeNotices
         None => (notices.upload_problems).map(|count| ClusterProblem::FailingUploads { node, count }),
     });
     all.extend((notices.saturation.as_ref()).map(|saturation| ClusterProblem::Saturated { node, saturation }));
+    all.extend((notices.has_unchecked_groups).then_some(ClusterProblem::UncheckedGroups { node }));
     all
 }
 

@@ -1,7 +1,8 @@
 // The list of groups, of the cluster or of one topic.
 
 import { get } from '../ui/api.js'
-import { atLeast, number } from '../ui/format.js'
+import { h } from '../ui/dom.js'
+import { atLeast, duration, number, sentence, UNKNOWN } from '../ui/format.js'
 import { lagChart } from '../ui/history.js'
 import { choiceOf, list, listParameters } from '../ui/table.js'
 import { badge, code, groupLink, heading, name, nodeLink, panel, soft } from '../ui/widgets.js'
@@ -19,8 +20,11 @@ import { badge, code, groupLink, heading, name, nodeLink, panel, soft } from '..
  * @property {number | null} topics
  * @property {number | null} lag
  * @property {number | null} partitions_without_lag
+ * @property {number | null} age_ms
+ * @property {Cause | null} cause
  * @property {boolean} may_describe
  */
+/** @typedef {{ kind: string, sentence: string }} Cause */
 
 const STATES = ['Stable', 'Empty', 'PreparingRebalance', 'CompletingRebalance', 'Assigning', 'Reconciling', 'NotReady']
 const CHOICES = [choiceOf('type', ['classic', 'consumer', 'share', 'streams']), choiceOf('state', STATES)]
@@ -37,7 +41,19 @@ export const GROUP_COLUMNS = [
   { title: 'Members', sort: 'members', kind: 'number', cell: group => number(group.members) },
   { title: 'Topics', sort: 'topics', kind: 'number', cell: group => number(group.topics) },
   { title: 'Lag', sort: 'lag', kind: 'number', cell: group => atLeast(group.lag, group.partitions_without_lag) },
+  { title: 'Age', sort: 'age_ms', kind: 'number', cell: group => duration(group.age_ms) },
+  { title: 'Cause', cell: group => group.cause ? causeBadge(group.cause) : UNKNOWN },
 ]
+
+/** @param {Cause} cause */
+export function causeTone({ kind }) {
+  return kind === 'overtaken' ? 'bad' : ['catching_up', 'no_members', 'unknown'].includes(kind) ? 'neutral' : 'warning'
+}
+
+/** @param {Cause} cause */
+function causeBadge(cause) {
+  return h('span', { title: sentence(cause.sentence) }, badge(cause.kind.replaceAll('_', ' '), causeTone(cause)))
+}
 
 /** @param {string} state */
 export function groupState(state) {
@@ -73,6 +89,6 @@ export function groupList(query, response, none) {
 /** @type {Page} */
 export async function groupsPage(query, signal) {
   const response = await getGroups(query, signal)
-  const none = ['There are no groups. Start a consumer in one with ', code('millrace consume TOPIC --group NAME'), '.']
+  const none = ['There are no groups that you may see. Start a consumer in one with ', code('millrace consume TOPIC --group NAME'), '.']
   return { title: 'Groups', content: [heading('Groups'), groupList(query, response, none)], responses: [response] }
 }
