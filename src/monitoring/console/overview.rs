@@ -252,6 +252,7 @@ fn concerns_users(problem: &ClusterProblem) -> bool {
         P::Down { .. } | P::Silent { .. } | P::Fenced { .. } | P::NoQuorum => true,
         // These are only of the viewer's topics and groups.
         P::DamagedReplicas { .. } | P::FailingUploads { .. } | P::Jobs { .. } => true,
+        P::Retention { .. } | P::MoreRetention { .. } => true,
         P::Offline { .. } | P::UnderMinIsr { .. } | P::UnderReplicated { .. } => true,
         P::Store { cause, .. } => *cause == HIDDEN_PROBLEM,
         _ => false,

@@ -7,7 +7,7 @@ import { atLeast, count, duration, number, plain, ranges, sentence, UNKNOWN } fr
 import { lagChart } from '../ui/history.js'
 import { list, listParameters, PAGE_ROWS, pageNumber, pager, table } from '../ui/table.js'
 import {
-  assignment, empty, figures, heading, hint, name, nodeLink, notice, section, soft, topicLink,
+  assignment, empty, figures, heading, hint, name, nodeLink, notice, section, soft, topicLink, withCode,
 } from '../ui/widgets.js'
 import { causeTone, groupState } from './groups.js'
 
@@ -151,7 +151,7 @@ export async function groupPage(query, signal) {
   const content = [
     heading(name(group.id), groupState(group.state), soft(`${group.type} group`)),
     group.topology?.not_ready && notice('warning', 'The group has no tasks. ', group.topology.not_ready),
-    group.cause && notice(causeTone(group.cause), name(sentence(group.cause.sentence))),
+    group.cause && notice(causeTone(group.cause), withCode(sentence(group.cause.sentence))),
     figures([
       ['Lag', atLeast(group.lag, unknown), unknown > 0 && `unknown in ${count(unknown, 'partition')}`],
       ['Age', duration(group.age_ms), 'of the oldest unread record'],
