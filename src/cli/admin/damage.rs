@@ -1,6 +1,7 @@
 //! Finds damaged replicas. Only a replica's own node knows of its damage, so every node is asked.
 
 use millrace_broker::kafka::common::core_dirs::{DAMAGED_DIR_SUFFIX, damaged_offsets_of};
+use millrace_cli_common::requests::rights::{Operation, check_right};
 use millrace_client::requests::{ClientError, Connection, Target};
 use millrace_net::kafka::messages::{DescribeLogDirsRequest, metadata::MetadataResponseBroker};
 use serde::Serialize;
@@ -64,7 +65,7 @@ pub(super) fn find(target: &Target, brokers: &[MetadataResponseBroker]) -> Damag
 fn ask(node: i32, client: &mut Connection) -> Result<Damage, ClientError> {
     let request = DescribeLogDirsRequest { topics: None };
     let answer = client.call(4, &request)?;
-    ClientError::check(answer.error_code, None)?;
+    check_right("the replicas", answer.error_code, Operation::Describe)?;
     let mut found = Damage::default();
     for dir in &answer.results {
         let replicas = dir.topics.iter().flat_map(|topic| {

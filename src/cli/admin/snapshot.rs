@@ -279,7 +279,8 @@ pub(super) fn quorum(client: &mut Connection) -> Result<Quorum, ClientError> {
         partitions: vec![QuorumPartition::default()],
     };
     let mut answer = client.call(2, &DescribeQuorumRequest { topics: vec![topic] })?;
-    ClientError::check(answer.error_code, answer.error_message.as_ref())?;
+    let denied = millrace_broker::commands::denial(answer.error_code, millrace_broker::commands::Operation::Describe);
+    ClientError::check(answer.error_code, denied.or(answer.error_message).as_ref())?;
     let partition = (answer.topics.pop())
         .and_then(|mut t| t.partitions.pop())
         .ok_or_else(|| ClientError::Response("it does not describe the quorum".into()))?;

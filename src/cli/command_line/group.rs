@@ -17,6 +17,7 @@ use std::{
 use bytestring::ByteString;
 use clap::Subcommand;
 use millrace_broker::share::partitions::jobs::Jobs;
+use millrace_cli_common::requests::rights::{Operation, check_right};
 use millrace_cli_common::requests::{
     Cluster,
     attempts::Attempts,
@@ -294,7 +295,7 @@ impl GeneralGroupCommand {
                     r.results.first().map_or(0, |result| result.error_code)
                 })?;
                 for result in &answer.results {
-                    ClientError::check_about(&format!("group {group}"), result.error_code, None)?;
+                    check_right(&format!("group {group}"), result.error_code, Operation::Delete)?;
                 }
                 Ok(report(
                     output,
@@ -325,7 +326,7 @@ fn describe_classic(cluster: &mut Cluster, group: &ByteString) -> Result<Option<
     if is_unknown || found.error_code == ResponseError::GroupIdNotFound.code() {
         return Ok(None);
     }
-    ClientError::check_about(&format!("group {group}"), found.error_code, None)?;
+    check_right(&format!("group {group}"), found.error_code, Operation::Describe)?;
     Ok(Some(found))
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytestring::ByteString;
 use millrace_cli_common::requests::Cluster;
+use millrace_cli_common::requests::rights::{Operation, check_right};
 use millrace_client::requests::ClientError;
 use millrace_net::kafka::{
     errors::ResponseError,
@@ -43,7 +44,7 @@ pub(super) fn ask<Q: ApiRequest>(
     if is_absent(code(&response)) {
         return Ok(None);
     }
-    ClientError::check_about(&format!("group {group}"), code(&response), None)?;
+    check_right(&format!("group {group}"), code(&response), Operation::Describe)?;
     Ok(Some(response))
 }
 

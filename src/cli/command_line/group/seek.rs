@@ -9,6 +9,7 @@ use std::{
 };
 
 use bytestring::ByteString;
+use millrace_cli_common::requests::rights::{Operation, check_right};
 use millrace_cli_common::requests::{
     Cluster,
     committed::{self, code},
@@ -275,7 +276,7 @@ fn commit(cluster: &mut Cluster, group: &ByteString, offsets: &ByPartition<i64>)
         true => format!("group {group}"),
         false => format!("group {group} is moved only in {}", set.join(", ")),
     };
-    ClientError::check_about(&about, refused, None)
+    check_right(&about, refused, Operation::Read)
 }
 
 /// The result of a search that must not hold up a command whose work is done; `None` if it takes too long.
