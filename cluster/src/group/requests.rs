@@ -95,16 +95,6 @@ pub struct Leave<'a> {
     pub reason: Option<&'a str>,
 }
 
-impl<'a> From<(&'a str, Option<&'a str>)> for Leave<'a> {
-    fn from((member_id, instance_id): (&'a str, Option<&'a str>)) -> Self {
-        Self {
-            member_id,
-            instance_id,
-            reason: None,
-        }
-    }
-}
-
 /// The member that a request names.
 #[derive(Clone, Copy, Debug)]
 pub struct Caller<'a> {

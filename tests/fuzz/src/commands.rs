@@ -35,6 +35,7 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
         "survival {}",
         r#"clients {"topic":"t","limit":10}"#,
         r#"jobs {"group":"g"}"#,
+        r#"lag {"group":"g","late_ms":1000}"#,
         "usage {}",
         r#"schemas {"method":"GET","target":"/subjects"}"#,
         r#"cores {"has_load":true}"#,

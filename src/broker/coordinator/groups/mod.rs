@@ -334,16 +334,16 @@ impl<P: Platform> GroupsDriver<P> {
     ///
     /// # Errors
     /// [`GroupError::NotCoordinator`] or [`GroupError::Loading`].
-    pub async fn leave<'a>(
+    pub async fn leave(
         &self,
         replication: &Rc<Replication<P>>,
         group: &str,
-        members: &[impl Into<Leave<'a>> + Copy],
+        members: &[Leave<'_>],
     ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
         let leave = |state: &mut Coordinator, now| {
             let members = members.iter();
             members
-                .map(|member| state.leave_with_reason(group, (*member).into(), now))
+                .map(|member| state.leave_with_reason(group, *member, now))
                 .collect()
         };
         Ok(match self.find(replication, group).await? {

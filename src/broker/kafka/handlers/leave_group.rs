@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use millrace_cluster::group::coordinator::Leave;
 use millrace_net::kafka::{
     errors::ResponseError,
     messages::{
@@ -40,9 +41,11 @@ pub(crate) async fn handle(
     let results = service
         .router
         .call(service, 0, move |service| async move {
-            let members: Vec<(&str, Option<&str>)> = (asked.iter())
-                .map(|m| (&*m.member_id, m.group_instance_id.as_deref()))
-                .collect();
+            let members = Vec::from_iter(asked.iter().map(|m| Leave {
+                member_id: &m.member_id,
+                instance_id: m.group_instance_id.as_deref(),
+                reason: m.reason.as_deref(),
+            }));
             service
                 .node
                 .coordinator()
