@@ -2,6 +2,7 @@
 
 import concurrent.futures
 import json
+import re
 import shlex
 
 import pytest
@@ -143,6 +144,16 @@ def test_a_refused_giant_does_not_use_up_the_quota_of_changes(make_broker):
     run(broker, "rule", "set", "fraud.*", "--max-partitions", 50)
     assert "allows 50 partitions" in run(broker, "topic", "create", "fraud.a", "--partitions", 1000, code=1)
     run(broker, "topic", "create", "fraud.a", "--partitions", 5)
+
+
+def test_an_exceeded_quota_of_changes_says_how_long_to_wait(make_broker):
+    broker = make_broker()
+    run(broker, "topic", "create", "a", "--partitions", 1)
+    run(broker, "quota", "set", "--client-id", "*", "--changes", 1)
+    run(broker, "topic", "create", "b", "--partitions", 200)
+    wait_s = int(re.search(r"try again in (\d+) s", run(broker, "topic", "delete", "a", code=1))[1])
+    # Ten partitions are free. The throttle time in the response has at most 10 s.
+    assert 60 < wait_s <= 191
 
 
 def test_a_named_dead_letter_topic_is_created_only_within_its_rule(make_broker):

@@ -3,7 +3,6 @@
 
 use std::rc::Rc;
 
-use bytestring::ByteString;
 use millrace_cluster::{
     controller::{
         added_partitions,
@@ -24,7 +23,7 @@ use crate::{
     kafka::{
         common::repeats::{Named, Repeats},
         errors::Failure,
-        service::{Peer, Service, endpoints::nodes_of, quotas::TOO_MANY_CHANGES},
+        service::{Peer, Service, endpoints::nodes_of},
     },
     node::{controller::propose_each, services::NodePlatform},
     shard::topics::{OFFSETS_TOPIC, is_internal},
@@ -96,7 +95,7 @@ pub(crate) async fn handle(
     let throttled = excess.items.into_iter().map(|topic| CreatePartitionsTopicResult {
         name: topic.name,
         error_code: ResponseError::ThrottlingQuotaExceeded.code(),
-        error_message: Some(ByteString::from_static(TOO_MANY_CHANGES)),
+        error_message: Some(excess.reason.clone()),
     });
     CreatePartitionsResponse {
         throttle_time_ms: excess.pause_ms,

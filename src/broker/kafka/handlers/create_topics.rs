@@ -26,7 +26,7 @@ use crate::{
             repeats::{Named, Repeats},
         },
         errors::Failure,
-        service::{Peer, Service, endpoints::nodes_of, quotas::TOO_MANY_CHANGES},
+        service::{Peer, Service, endpoints::nodes_of},
     },
     node::{controller, services::NodePlatform},
 };
@@ -146,7 +146,7 @@ pub(crate) async fn handle(
     topics.extend(excess.items.into_iter().map(|topic| CreatableTopicResult {
         name: topic.name,
         error_code: ResponseError::ThrottlingQuotaExceeded.code(),
-        error_message: Some(ByteString::from_static(TOO_MANY_CHANGES)),
+        error_message: Some(excess.reason.clone()),
         configs: None,
         ..Default::default()
     }));

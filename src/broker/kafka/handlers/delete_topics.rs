@@ -14,7 +14,7 @@ use crate::{
     kafka::{
         common::repeats::{Named, Repeats},
         errors::Failure,
-        service::{Peer, Service, quotas::TOO_MANY_CHANGES},
+        service::{Peer, Service},
     },
     node::{controller::propose_each, services::NodePlatform},
     shard::view::{Guarded, check_unguarded},
@@ -132,7 +132,7 @@ pub(crate) async fn handle(
         name: name.map(ByteString::from),
         topic_id: id,
         error_code: ResponseError::ThrottlingQuotaExceeded.code(),
-        error_message: Some(ByteString::from_static(TOO_MANY_CHANGES)),
+        error_message: Some(excess.reason.clone()),
     });
     DeleteTopicsResponse {
         throttle_time_ms: excess.pause_ms,

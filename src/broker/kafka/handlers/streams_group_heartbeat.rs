@@ -23,7 +23,7 @@ use crate::{
         access::Ask,
         common::create,
         errors::{Failure, of_streams},
-        service::{Peer, Service, quotas::TOO_MANY_CHANGES},
+        service::{Peer, Service},
     },
     node::services::NodePlatform,
 };
@@ -112,7 +112,7 @@ fn create_topics(service: &Rc<Service<impl NodePlatform>>, peer: &Peer, group: S
     let partitions = |topic: &NewTopic| topic.partitions.unsigned_abs() as usize;
     let excess = peer.quotas.take_excess(service, true, &mut topics, partitions);
     if !excess.items.is_empty() {
-        failure = Some(TOO_MANY_CHANGES.into());
+        failure = Some(excess.reason.to_string());
     }
     let own = Rc::clone(service);
     service.context.host.spawn(async move {

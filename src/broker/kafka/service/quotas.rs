@@ -36,9 +36,6 @@ const SELDOM: Tolerance = Tolerance {
     burst: Duration::from_secs(10),
     debt_max: Duration::MAX,
 };
-/// What a client is told that changes more partitions than it may.
-pub(crate) const TOO_MANY_CHANGES: &str =
-    "The controller mutation quota is exceeded: try again after the throttle time";
 
 /// Longest throttle time in a response. The fetches under one quota together return at most what
 /// the quota allows in this time.
@@ -153,6 +150,8 @@ pub struct Excess<T> {
     pub items: Vec<T>,
     /// The pause that the client is told, ms.
     pub pause_ms: i32,
+    /// Why the items were taken out, and for how long. That may be far longer than the pause.
+    pub reason: ByteString,
 }
 
 impl ClientQuotas {
@@ -310,6 +309,7 @@ impl ClientQuotas {
         let mut excess = Excess {
             items: Vec::new(),
             pause_ms: 0,
+            reason: ByteString::new(),
         };
         let Some(limit) = &limits.changes else { return excess };
         let mut admitted = Vec::with_capacity(all.len());
@@ -323,6 +323,14 @@ impl ClientQuotas {
         }
         if excess.pause_ms == 0 && !excess.items.is_empty() {
             excess.pause_ms = self.count(service, Some(limit), 0, &SELDOM);
+        }
+        if !excess.items.is_empty() {
+            let wait_s = limit.bucket.debt(now(service)).as_secs() + 1;
+            let reason = format!(
+                "The controller mutation quota is exceeded: try again in {wait_s} s, or have it raised \
+                 (`millrace quota set --changes`)"
+            );
+            excess.reason = reason.into();
         }
         *all = admitted;
         excess
