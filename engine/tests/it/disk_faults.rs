@@ -109,6 +109,45 @@ fn the_brokers_own_logs_may_use_the_space_that_is_kept_free() {
 }
 
 #[test]
+fn a_slow_pass_does_not_make_a_disk_with_room_seem_full() {
+    let host = SimHost::new();
+    host.run(async {
+        let kept = 400 << 10;
+        let config = ShardConfig {
+            free_bytes_min: kept,
+            journal_slot_bytes: 1 << 20,
+            recent_bytes: 1 << 20,
+            ..config(0, 1)
+        };
+        recovery::recover(&host, &config, 1).await.expect("a new folder");
+        let shard = Shard::open(host.clone(), config, Device::default())
+            .await
+            .expect("opened");
+        let s = shard.clone();
+        host.spawn(async move { s.run_commits().await });
+        let s = shard.clone();
+        host.spawn(async move { s.run_housekeeping().await });
+        shard.add_partition(LogState::new(key(0)), LOG);
+        host.sleep(Duration::from_secs(2)).await;
+        // The journal has 8 KiB for each batch, which leaves 80 KiB.
+        host.inject(Fault::Full(host.used() + kept + (400 << 10)));
+        host.sleep(Duration::from_secs(2)).await;
+        for _ in 0..40 {
+            append(&shard, 0, &[0; 5_000]).await.expect("room");
+        }
+        host.set_disk_latency(Duration::from_secs(1));
+        let watching = async {
+            loop {
+                host.sleep(Duration::from_millis(100)).await;
+                assert!(!shard.is_disk_full());
+            }
+        };
+        future::or(shard.flush_all(), watching).await.expect("written");
+    })
+    .expect("ends");
+}
+
+#[test]
 fn a_start_on_a_full_disk_empties_journal_files_that_are_not_needed() {
     let host = SimHost::new();
     host.run(async {

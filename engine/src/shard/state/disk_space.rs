@@ -36,15 +36,19 @@ impl DiskSpace {
             is_full: Cell::new(false),
             is_blocked: Cell::new(false),
         };
-        space.check(host, 0);
+        space.check(host, 0, 0);
         space
     }
 
     /// Asks the disk how much is free, less what is `unwritten`: bytes in the journal that have yet to
-    /// go to segments.
-    pub(in crate::shard) fn check(&self, host: &impl Host, unwritten: u64) {
+    /// go to segments. A running pass may have written up to `in_pass` of them, which would count twice. Within that
+    /// doubt, the count of appends stands.
+    pub(in crate::shard) fn check(&self, host: &impl Host, unwritten: u64, in_pass: u64) {
         let free_bytes = match host.free_space(&self.dir) {
-            Ok(free_bytes) => free_bytes.saturating_sub(unwritten),
+            Ok(on_disk) => (self.free_bytes.get()).clamp(
+                on_disk.saturating_sub(unwritten),
+                on_disk.saturating_sub(unwritten - in_pass),
+            ),
             Err(error) => {
                 tracing::warn!(
                     shard = %self.shard, %error,

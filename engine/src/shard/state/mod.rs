@@ -153,7 +153,8 @@ impl<H: Host> Inner<H> {
             of_this.store(own, Ordering::Relaxed);
         }
         let all = of_all.iter().map(|bytes| bytes.load(Ordering::Relaxed)).sum();
-        self.disk_space.check(&self.host, own.max(all));
+        let in_pass = if self.write_back.is_writing.get() { own } else { 0 };
+        self.disk_space.check(&self.host, own.max(all), in_pass);
     }
 }
 

@@ -27,6 +27,8 @@ pub(in crate::shard) struct WriteBack {
     wanted: WaitList,
     /// Held by a pass. Whoever waits for one to end has its turn before the next.
     turn: Rc<Budget>,
+    /// A pass has begun to write, and none has released the journal since.
+    pub(in crate::shard) is_writing: Cell<bool>,
     /// Where replay would begin, by the last checkpoint.
     replay_from: Cell<Position>,
     /// What is in the journal again since then.
@@ -38,6 +40,7 @@ impl Default for WriteBack {
         Self {
             unpersisted: RefCell::default(),
             is_wanted: Cell::new(false),
+            is_writing: Cell::new(false),
             large_bytes: Cell::new(0),
             large_bytes_before: Cell::new(0),
             wanted: WaitList::default(),

@@ -140,6 +140,7 @@ impl<H: Host> Shard<H> {
         self.check_healthy()?;
         inner.counters.writebacks.set(inner.counters.writebacks.get() + 1);
         let began = inner.journal.written();
+        inner.write_back.is_writing.set(true);
         let partitions = inner.write_back.take();
         let mut failed = None;
         // These first, while the journal has room for them.
@@ -166,6 +167,7 @@ impl<H: Host> Shard<H> {
         // The next pass needs as much once more.
         inner.journal.reserve(inner.write_back.carried.bytes.take());
         inner.journal.release(replay_from);
+        inner.write_back.is_writing.set(false);
         inner.disk_space.set_blocked(false);
         inner.check_disk_space();
         self.trim_recent();
