@@ -19,7 +19,7 @@ use crate::{
         errors::Failure,
         handlers::{self as h, produce::Prepared},
         limits::request_memory::RequestPermit,
-        service::{Peer, Reply, Service, activity::Meter, local},
+        service::{Peer, Reply, Service, local, meter::Meter},
     },
     node::services::NodePlatform,
 };

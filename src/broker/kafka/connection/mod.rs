@@ -52,7 +52,7 @@ use super::{
     limits::{connection_counts::RefusalReason, response_memory::ConnectionUnread},
     service::{
         Service,
-        activity::Meter,
+        meter::Meter,
         quotas::{self, ClientQuotas},
     },
     share,

@@ -20,7 +20,7 @@ use super::{bursts, pushes::Pushes, slow_readers};
 use crate::{
     kafka::{
         limits::response_memory::ConnectionUnread,
-        service::{Reply, Service, activity::Meter},
+        service::{Reply, Service, meter::Meter},
     },
     node::services::NodePlatform,
 };

@@ -9,7 +9,7 @@ use super::request_topics::RequestTopics;
 use crate::{
     kafka::{
         auth::authorizer::cut_name,
-        service::{Service, activity::Meter},
+        service::{Service, meter::Meter},
     },
     node::services::NodePlatform,
 };
@@ -81,10 +81,6 @@ impl Stages {
         tracing::warn!(
             ?api,
             peer = %meter.address,
-            user = &*meter.access.principal(),
-            client_id = &*meter.access.client_id(),
-            topic = topics.first(&view.image).map(cut_name),
-            other_topics = (topics.count > 1).then(|| topics.count - 1),
             all_ms = ms(self.began, now),
             receive_ms = ms(self.began, self.received),
             wait_ms = ms(self.received, self.admitted),
@@ -92,6 +88,10 @@ impl Stages {
             handle_ms = ms(self.checked.unwrap_or(self.admitted), now),
             longest_journal_write_ms = journal.as_millis(),
             longest_pause_ms = service.pauses.longest_since(began).as_millis(),
+            user = &*meter.access.principal(),
+            client_id = &*meter.access.client_id(),
+            topic = topics.first(&view.image).map(cut_name),
+            other_topics = (topics.count > 1).then(|| topics.count - 1),
             left_out,
             "slow request"
         );

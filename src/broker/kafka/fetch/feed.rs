@@ -25,10 +25,7 @@ use crate::{
     error::BrokerError,
     kafka::{
         errors::Failure,
-        service::{
-            Service,
-            activity::{Direction, Meter},
-        },
+        service::{Service, activity::Direction, meter::Meter},
     },
     node::services::NodePlatform,
     partitions::{self, Given, Isolation, More, NewsMarks, Read, Sharing},

@@ -4,7 +4,7 @@
 //! Its parts are [`endpoints`] (addresses that clients see), [`sessions`] (of fetches),
 //! [`share_sessions`], [`quotas`] (how fast clients may be), [`idle`] (closes connections without
 //! traffic), `certificates` (ends connections with invalid ones), [`api_stats`], [`activity`] (what
-//! each client does) and [`throttled`].
+//! each client does), [`meter`] (counts that for one connection) and [`throttled`].
 
 pub mod activity;
 pub mod admission;
@@ -14,6 +14,7 @@ pub mod endpoints;
 pub mod idle;
 pub(crate) mod lasting;
 pub(crate) mod local;
+pub mod meter;
 mod owner;
 mod peer;
 pub(crate) mod probe;

@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, rc::Rc, sync::Arc};
 
-use super::{Unappended, activity::Meter, quotas::ClientQuotas};
+use super::{Unappended, meter::Meter, quotas::ClientQuotas};
 use crate::{hangups::Hangup, kafka::auth::authorizer::Access};
 
 /// A connected client.

@@ -20,7 +20,7 @@ use millrace_cluster::access::quota::{QuotaKey, Quotas};
 use millrace_net::kafka::{apis::Api, envelope::Decoded, messages::Body};
 use thiserror::Error;
 
-use super::{Peer, Service, activity::Meter};
+use super::{Peer, Service, meter::Meter};
 use crate::{
     kafka::limits::buckets::{Bucket, Tolerance, micros},
     node::services::NodePlatform,

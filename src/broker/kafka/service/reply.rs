@@ -7,7 +7,7 @@ use millrace_net::kafka::{
     envelope::{EncodeError, Encoded},
 };
 
-use super::{Service, activity::Meter};
+use super::{Service, meter::Meter};
 use crate::node::services::NodePlatform;
 
 /// What is sent back.

@@ -21,7 +21,6 @@ use super::{
     decoding::{Decoded, Decoding, Label},
     finder::Finder,
     formatter::Formatter,
-    reading::OUTPUT_BYTES,
 };
 use crate::{
     meter::Meter,
@@ -29,6 +28,8 @@ use crate::{
     text::{Encoding, Fields, Format},
 };
 
+/// Records are written out when they have so many bytes.
+pub(super) const OUTPUT_BYTES: usize = 32 << 10;
 /// Records with other keys after which the output is written, however short it is.
 const SKIPPED_MAX: u32 = 1 << 16;
 

@@ -21,8 +21,8 @@ use millrace_client::{
 use millrace_net::kafka::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
 
 use super::{
-    printer::{Printer, output_failed},
-    reading::{LEAVING, OUTPUT_BYTES, PIECE_BYTES, TICK},
+    printer::{OUTPUT_BYTES, Printer, output_failed},
+    reading::{LEAVING, PIECE_BYTES, TICK},
 };
 use crate::client_errors::explained;
 

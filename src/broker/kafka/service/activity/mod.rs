@@ -1,7 +1,8 @@
 //! What each client does on this shard, for `millrace client list`, the console and the metrics.
 //!
 //! A *client* is a user with a client id, a software and a host. Its connections share one record, which outlives
-//! them, so that clients that connect for each message are seen too. A connection counts through its [`Meter`].
+//! them, so that clients that connect for each message are seen too. A connection counts through its
+//! [`Meter`](super::meter::Meter).
 //!
 //! Time is cut into periods. Rates are those of the current period and the one before it.
 //!
@@ -9,7 +10,6 @@
 //! early.
 
 mod client;
-mod meter;
 pub mod users;
 
 use std::{
@@ -22,11 +22,9 @@ use std::{
 
 use millrace_engine::host::Host;
 
-use self::client::{ClientRecord, Shared};
-pub use self::{
-    client::{ClientName, ClientSample, Counts, Direction, PartitionSample},
-    meter::Meter,
-};
+pub(super) use self::client::ClientRecord;
+use self::client::Shared;
+pub use self::client::{ClientName, ClientSample, Counts, Direction, PartitionSample};
 use super::{Clients, Service};
 use crate::{log_rate_limiter::LogRateLimiter, node::services::NodePlatform};
 
@@ -45,7 +43,7 @@ pub struct Activity {
     previous_began: Cell<Instant>,
     current_began: Cell<Instant>,
     /// Limits log lines about clients that a quota delays.
-    throttle_lines: LogRateLimiter,
+    pub(super) throttle_lines: LogRateLimiter,
 }
 
 impl Activity {
@@ -60,7 +58,7 @@ impl Activity {
     }
 
     /// The record of a client, for one more connection.
-    fn connect(&self, name: ClientName, clients: &Clients, now: Instant) -> Rc<ClientRecord> {
+    pub(super) fn connect(&self, name: ClientName, clients: &Clients, now: Instant) -> Rc<ClientRecord> {
         if self.shared.departed.get() > DEPARTED_MAX {
             self.forget_departed(0, clients, now);
         }

@@ -39,8 +39,6 @@ const COMMIT: Duration = Duration::from_secs(1);
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// How long a member without partitions waits for others to give some up.
 const SHARING: Duration = Duration::from_secs(4);
-/// Records are written out when they have so many bytes.
-pub(super) const OUTPUT_BYTES: usize = 32 << 10;
 /// A member of a group writes in pieces that a pipe takes at once if it takes anything
 /// (`PIPE_BUF`), bytes.
 pub(super) const PIECE_BYTES: usize = 4096;

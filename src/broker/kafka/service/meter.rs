@@ -13,12 +13,12 @@ use millrace_engine::PartitionKey;
 use millrace_net::kafka::messages::ApiVersionsRequest;
 use uuid::Uuid;
 
-use super::client::{ClientName, ClientRecord, Direction};
+use super::{
+    Service,
+    activity::{ClientName, ClientRecord, Direction},
+};
 use crate::{
-    kafka::{
-        auth::authorizer::{Access, cut_name},
-        service::Service,
-    },
+    kafka::auth::authorizer::{Access, cut_name},
     node::services::NodePlatform,
 };
 
