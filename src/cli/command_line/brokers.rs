@@ -2,8 +2,12 @@
 
 use std::{collections::BTreeMap, io, thread};
 
+use millrace_broker::commands::Arguments;
 use millrace_cli_common::requests::Cluster;
 use millrace_client::requests::{ClientError, Connection, terminal};
+use serde::de::DeserializeOwned;
+
+use crate::admin_command;
 
 /// Brokers that are asked at the same time.
 const AT_ONCE: usize = 64;
@@ -48,6 +52,25 @@ pub(super) fn ask_all<T: Send>(
             Err(error @ ClientError::Advertised { .. }) => answers.silent.push(error.to_string()),
             Err(error) if error.passes() => answers.silent.push(format!("broker {broker}: {error}")),
             Err(error) => return Err(error),
+        }
+    }
+    Ok(answers)
+}
+
+/// Sends an administrative command to all brokers. One that refuses it counts as silent.
+pub(super) fn command_all<T: DeserializeOwned + Send>(
+    cluster: &Cluster,
+    command: &(impl Arguments + Sync),
+) -> Result<Answers<T>, ClientError> {
+    let outcomes = ask_all(cluster, |_, connection| admin_command::send(connection, command))?;
+    let mut answers = Answers {
+        by_broker: BTreeMap::new(),
+        silent: outcomes.silent,
+    };
+    for (broker, outcome) in outcomes.by_broker {
+        match outcome {
+            Ok(answer) => _ = answers.by_broker.insert(broker, answer),
+            Err(failure) => (answers.silent).push(format!("broker {broker}: {}", admin_command::refused(failure))),
         }
     }
     Ok(answers)

@@ -10,12 +10,9 @@ use millrace_client::requests::{ClientError, tell};
 
 use super::{
     At,
-    brokers::{ask_all, complete},
+    brokers::{command_all, complete},
 };
-use crate::{
-    admin_command,
-    output::{Output, or_dash, show, table},
-};
+use crate::output::{Output, or_dash, show, table};
 
 pub(super) const OWN_ONLY: &str = "only the clients of your own user are shown: others need Describe on the cluster";
 
@@ -88,18 +85,8 @@ impl Client {
 
 /// The clients of the brokers in the latest metadata, and why some brokers are missing.
 pub(super) fn ask(cluster: &Cluster, query: &ClientsQuery) -> Result<(ClientList, Vec<String>), ClientError> {
-    let answers = ask_all(cluster, |_, connection| {
-        admin_command::send::<ClientList>(connection, query)
-    })?;
-    let mut missing = answers.silent;
-    let mut lists = Vec::new();
-    for (broker, answer) in answers.by_broker {
-        match answer {
-            Ok(list) => lists.push(list),
-            Err(failure) => missing.push(format!("broker {broker}: {}", admin_command::refused(failure))),
-        }
-    }
-    Ok((ClientList::merge(lists), missing))
+    let answers = command_all(cluster, query)?;
+    Ok((ClientList::merge(answers.by_broker.into_values()), answers.silent))
 }
 
 fn user_name(principal: &str) -> &str {

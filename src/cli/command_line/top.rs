@@ -1,15 +1,21 @@
 //! `millrace top`: the busiest topics, clients and groups, live in a terminal.
 
 use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
     io::{self, IsTerminal},
     sync::mpsc,
     thread,
     time::Duration,
 };
 
-use millrace_broker::kafka::common::clients::{ClientRow, ClientsQuery, TopicRates};
+use millrace_broker::kafka::common::{
+    clients::{ClientRow, ClientsQuery, TopicRates},
+    lag::{GroupSummary, LagQuery, LagReport},
+};
 use millrace_cli_common::requests::Cluster;
 use millrace_client::requests::{ClientError, terminal::escaped};
+use millrace_cluster::lag::span;
 use ratatui::{
     DefaultTerminal, Frame,
     crossterm::event::{self, KeyCode, KeyEvent, KeyModifiers},
@@ -20,8 +26,12 @@ use ratatui::{
 };
 use serde::Serialize;
 
-use super::{At, brokers::complete, client};
-use crate::output::{Output, show, table};
+use super::{
+    At,
+    brokers::{command_all, complete},
+    client,
+};
+use crate::output::{Output, or_dash, show, table};
 
 const REFRESH: Duration = Duration::from_secs(2);
 /// Longest time until a new sample is on the screen.
@@ -52,6 +62,8 @@ pub struct Top {
 struct Sample {
     topics: Vec<TopicRates>,
     clients: Vec<ClientRow>,
+    /// Those with a cause of lag first, and then by their lag.
+    groups: Vec<GroupSummary>,
     is_own_only: bool,
     /// Why some brokers are not included.
     #[serde(skip)]
@@ -65,19 +77,30 @@ impl Sample {
             limit: ASKED_ROWS,
             ..ClientsQuery::default()
         };
-        let (mut list, missing) = client::ask(cluster, &query)?;
+        let (mut list, mut missing) = client::ask(cluster, &query)?;
         list.topics.truncate(rows);
         list.clients.truncate(rows);
+        let reports = command_all::<LagReport>(cluster, &LagQuery::default())?;
+        missing.extend(reports.silent);
+        missing.sort_unstable();
+        missing.dedup();
+        // With `core.endpoints` a node answers once for each core.
+        let groups = reports.by_broker.into_values().flat_map(|report| report.groups);
+        let by_name = BTreeMap::from_iter(groups.map(|summary| (summary.group.clone(), summary)));
+        let mut groups = Vec::from_iter(by_name.into_values());
+        groups.sort_by_key(|summary| Reverse((summary.cause.is_some(), summary.lag)));
+        groups.truncate(rows);
         Ok(Self {
             topics: list.topics,
             clients: list.clients,
+            groups,
             is_own_only: list.is_own_only,
             missing,
         })
     }
 
     /// Each list with its header.
-    fn tables(&self) -> [String; 2] {
+    fn tables(&self) -> [String; 3] {
         let topics = self.topics.iter().map(|TopicRates { topic, rates }| {
             [
                 topic.clone(),
@@ -85,9 +108,20 @@ impl Sample {
                 client::byte_rate(rates.bytes_out),
             ]
         });
+        let groups = self.groups.iter().map(|summary| {
+            let more = if summary.unknown_partitions > 0 { "+" } else { "" };
+            [
+                summary.group.clone(),
+                or_dash(summary.members),
+                format!("{}{more}", summary.lag),
+                or_dash(summary.age_ms.map(span)),
+                or_dash(summary.cause.as_ref().map(|cause| &cause.sentence)),
+            ]
+        });
         [
             table(["topic", "in/s", "out/s"], &Vec::from_iter(topics)),
             table(client::HEAD, &Vec::from_iter(self.clients.iter().map(client::cells))),
+            table(["group", "members", "lag", "age", "cause"], &Vec::from_iter(groups)),
         ]
     }
 

@@ -109,7 +109,11 @@ def test_the_client_behind_a_hot_partition_comes_first_with_the_sum_of_all_nodes
 
 
 def test_top_prints_once_without_a_terminal(busy):
+    for group, place in [("behind", "beginning"), ("close", "end")]:
+        run(busy, "group", "seek", group, "--topic", "orders", "--to", place)
     top = shown(busy, "top")
+    assert [group["group"] for group in top["groups"]] == ["behind", "close"]
+    assert top["groups"][0]["lag"] > top["groups"][1]["lag"] and top["groups"][0]["age_ms"] > 0
     assert [topic["topic"] for topic in top["topics"]] == ["orders", "clicks"]
     assert top["clients"][0]["client_id"] == "flood"
     assert [row[0] for row in rows(run(busy, "top"))[:3]] == ["topic", "orders", "clicks"]
