@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 
 use millrace_client::requests::wire;
-use millrace_net::kafka::messages::ApiVersionsRequest;
+use millrace_net::kafka::{envelope, messages::ApiVersionsRequest};
 
 use super::{
     requests::{Fetcher, check, write_megabytes},
@@ -12,8 +12,17 @@ use super::{
 use crate::{Outcome, protocol::Protocol, target::Endpoint, tls};
 
 /// Sends the request with which every client begins.
-fn greet(mut stream: impl Read + Write) -> Outcome<()> {
-    stream.write_all(&wire::request(0, &ApiVersionsRequest::default())?)?;
+fn greet(stream: impl Read + Write) -> Outcome<()> {
+    greet_as("millrace-bench", stream)
+}
+
+fn greet_as(client_id: &str, mut stream: impl Read + Write) -> Outcome<()> {
+    stream.write_all(&envelope::encode_request(
+        &ApiVersionsRequest::default(),
+        0,
+        0,
+        client_id,
+    )?)?;
     let mut frame = Vec::new();
     wire::answer(&mut stream, &mut frame)?;
     let response = wire::response::<ApiVersionsRequest>(frame.into(), 0)?;
@@ -23,6 +32,21 @@ fn greet(mut stream: impl Read + Write) -> Outcome<()> {
 pub(super) fn plain(site: &mut Site, count: u32) -> Outcome<()> {
     site.start(1, &[])?;
     site.time(|site| (0..count).try_for_each(|_| greet(wire::connect(&site.address)?)))
+}
+
+pub(super) fn list_clients(site: &mut Site, count: u32) -> Outcome<()> {
+    site.start(1, &[])?;
+    let connect = |number| {
+        let mut stream = wire::connect(&site.address)?;
+        greet_as(&format!("listed-{number}"), &mut stream)?;
+        Ok(stream)
+    };
+    let _connections = (0..count).map(connect).collect::<Outcome<Vec<_>>>()?;
+    let printed = site.time_with_programs(|site| Ok(site.millrace(&["client", "list"]).output()?.stdout))?;
+    let listed = String::from_utf8(printed)?.matches("listed-").count();
+    // Clients of this trial would be listed in the next one.
+    site.discard_brokers();
+    check("clients", listed, count as usize)
 }
 
 /// Starts a broker with a second listener, and returns a function that connects to it.

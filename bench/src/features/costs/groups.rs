@@ -10,7 +10,7 @@ use millrace_net::kafka::messages::{
 };
 
 use super::{
-    requests::{check, eventually},
+    requests::{check, eventually, write_megabytes},
     site::Site,
 };
 use crate::{Outcome, features::unique_name};
@@ -110,5 +110,14 @@ pub(super) fn list(site: &mut Site, count: u32) -> Outcome<()> {
             check("groups", listed.len(), count as usize)
         })
     })?;
+    groups.delete()
+}
+
+pub(super) fn lags(site: &mut Site, count: u32) -> Outcome<()> {
+    let groups = Groups::new(site, count, 1)?;
+    write_megabytes(&site.address, &groups.topic, 1)?;
+    let printed = site.time_with_programs(|site| Ok(site.millrace(&["top", "--output", "json"]).output()?.stdout))?;
+    let top: serde_json::Value = serde_json::from_slice(&printed)?;
+    check("the lag has an age", top["groups"][0]["age_ms"].is_i64(), true)?;
     groups.delete()
 }

@@ -276,6 +276,13 @@ pub(super) const ROWS: &[Row] = &[
         run: groups::list,
     },
     Row {
+        name: "group-lags",
+        work: "`top` finds the lag, its age and its cause for N groups",
+        size: 1_000,
+        peer: Peer::None,
+        run: groups::lags,
+    },
+    Row {
         name: "rebalance",
         work: "Three rebalances of a classic group of N members",
         size: 300,
@@ -323,6 +330,13 @@ pub(super) const ROWS: &[Row] = &[
         size: 500,
         peer: Peer::Kafka,
         run: connections::plain,
+    },
+    Row {
+        name: "list-clients",
+        work: "`client list` prints N connected clients",
+        size: 1_000,
+        peer: Peer::None,
+        run: connections::list_clients,
     },
     Row {
         name: "tls-connections",
