@@ -43,7 +43,9 @@ def commands(*words):
     name = " ".join(["command", "millrace", *words])
     lines = {name}
     sections = dict(re.findall(r"^(\w[\w ]*):\n((?:  .*\n|\n)+)", millrace(*words, "-h"), re.MULTILINE))
-    for word in re.findall(r"^  ([a-z][\w-]*)", sections.pop("Commands", ""), re.MULTILINE):
+    # The program lists its own commands under several headings.
+    listed = "".join(sections.pop(heading) for heading in list(sections) if heading == "Commands" or not words and heading != "Options")
+    for word in re.findall(r"^  ([a-z][\w-]*)", listed, re.MULTILINE):
         if word != "help":
             lines |= commands(*words, word)
     entries = re.split(r"^ {2,6}(?=[-<\[])", "".join(sections.values()), flags=re.MULTILINE)[1:]
