@@ -59,7 +59,7 @@ def names(found):
 def test_any_node_shows_all_nodes_and_counts_no_hidden_topic(cluster, at):
     found = cluster.until("overview", lambda found: not found["problems"] and found["bytes"] > 3 * 100 * sum(RECORDS), at)
     assert (found["me"], found["topics"], found["partitions"], found["offline"]) == (at, 3, 9, 0)
-    assert found["viewer"] == {"principal": "User:ANONYMOUS", "is_restricted": True}
+    assert found["viewer"] == {"principal": "User:ANONYMOUS", "is_restricted": True, "sees_nodes": True}
     assert found["racks"] == [{"name": f"rack-{n}", "nodes": [n]} for n in (1, 2, 3)]
     assert [(n["id"], n["state"], n["cores"], n["address"]) for n in found["nodes"]] == [
         (node.number, "up", node.cores, f"127.0.0.1:{node.port}") for node in cluster.nodes]
