@@ -127,6 +127,7 @@ def test_slips_are_named_with_their_remedies(broker, make_broker):
         ({"format": "rkyv", "type": "Order", "version": 2, "json": {}}, "is an rkyv archive"),
         (of["json"], "unknown field `id`"),
         ({}, "without the field json"),
+        (of | {"json": of["json"] | {"id": 2**53}}, ".id is stored as 9007199254740993, which the line has rounded"),
     ]:
         assert expected in produce_json(broker, "orders", record | {"value_decoded": decoded}, code=1)
     produce_json(broker, "orders", record | {"value_decoded": of | {"schema_id": 99}}, "--value-schema", of["schema_id"])

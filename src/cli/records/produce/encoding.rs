@@ -215,7 +215,9 @@ impl<'a> Encoding<'a> {
         let type_name = choice.type_name.or(own_name.filter(|_| encoder.has_messages()));
         let headers = record.headers.iter().map(|(name, value)| (&name[..], value.as_deref()));
         let framed = stored.and_then(|bytes| Framed::of(part, bytes, headers));
-        if framed.is_some_and(|framed| encoder.is_unchanged(&framed, json, type_name)) {
+        if let Some(framed) = framed
+            && encoder.is_unchanged(&framed, json, type_name)?
+        {
             return Ok(None);
         }
         Ok(Some(encoder.encode(json, type_name)?))

@@ -9,7 +9,7 @@ use crate::{
     error::quoted,
     frame::{Framed, SchemaId, TypeId},
     json_schema::Validator,
-    misfit::{Misfit, listed},
+    misfit::{Misfit, Problem, listed},
     ordered_json::Json,
     protobuf::{self, Indexed},
 };
@@ -42,7 +42,9 @@ pub enum EncodeError {
     NotUtf8 { position: usize },
     #[error("is not whole JSON: put each value on one line, as `jq -c` does")]
     Incomplete,
-    #[error("is not valid JSON: {reason} at column {column}")]
+    #[error(
+        "is not valid JSON: {reason} at column {column}; strings and names need double quotes, and a line has one value"
+    )]
     Syntax { reason: String, column: usize },
     #[error("cannot have the type {wanted}: schema {id} has {known}")]
     NoType {
@@ -52,6 +54,8 @@ pub enum EncodeError {
     },
     #[error("does not fit {of}: {misfit}")]
     Misfit { of: String, misfit: Misfit },
+    #[error("has lost digits: {0}")]
+    Rounded(Misfit),
 }
 
 fn parse(json: &[u8]) -> Result<Json, EncodeError> {
@@ -70,6 +74,26 @@ fn syntax(error: serde_json::Error) -> EncodeError {
     EncodeError::Syntax {
         reason: quoted(message.rsplit_once(" at line ").map_or(&*message, |(reason, _)| reason)),
         column: error.column(),
+    }
+}
+
+/// Fails if a whole number has become the nearest floating-point one, as in jq 1.6 and JavaScript.
+fn check_rounding(old: &Json, new: &Json) -> Result<(), Misfit> {
+    match (old, new) {
+        (Json::Object(old), Json::Object(new)) => old.iter().try_for_each(|(name, old)| match new.get(name) {
+            Some(new) => check_rounding(old, new).map_err(|misfit| misfit.in_member(name)),
+            None => Ok(()),
+        }),
+        (Json::Array(old), Json::Array(new)) => (old.iter().zip(new).enumerate())
+            .try_for_each(|(index, (old, new))| check_rounding(old, new).map_err(|misfit| misfit.in_item(index))),
+        (Json::Number(old), Json::Number(new)) if old != new => {
+            let rounded = old.parse::<i128>().map(|whole| (whole as f64).to_string());
+            match rounded.as_ref() == Ok(new) {
+                true => Err(Problem::Rounded { stored: old.clone() }.into()),
+                false => Ok(()),
+            }
+        }
+        _ => Ok(()),
     }
 }
 
@@ -143,15 +167,23 @@ impl Encoder {
 
     /// Whether `stored` has this type and decodes to this JSON. Equal JSON can be encoded in several ways, and other
     /// bytes would make a key another key.
-    #[must_use]
-    pub fn is_unchanged(&self, stored: &Framed<'_>, json: &[u8], type_name: Option<&str>) -> bool {
+    ///
+    /// # Errors
+    /// [`EncodeError::Rounded`] if an editor of the JSON has damaged a number.
+    pub fn is_unchanged(&self, stored: &Framed<'_>, json: &[u8], type_name: Option<&str>) -> Result<bool, EncodeError> {
         /// Decoding may spell numbers and strings longer than the JSON does, and takes memory beside them.
         const GROWTH_MAX: usize = 1_024;
+        if stored.id() != TypeId::Schema(self.id) {
+            return Ok(false);
+        }
         let mut decoded = Vec::new();
-        let bytes_max = json.len().saturating_mul(GROWTH_MAX);
-        stored.id() == TypeId::Schema(self.id)
-            && (self.decoder.write_json(stored, &mut decoded, bytes_max).ok()) == self.value_type(type_name).ok()
-            && matches!((parse(&decoded), parse(json)), (Ok(old), Ok(new)) if old == new)
+        let of = (self.decoder).write_json(stored, &mut decoded, json.len().saturating_mul(GROWTH_MAX));
+        let (Ok(of), Ok(old)) = (of, parse(&decoded)) else {
+            return Ok(false);
+        };
+        let new = parse(json)?;
+        check_rounding(&old, &new).map_err(EncodeError::Rounded)?;
+        Ok(old == new && of == self.value_type(type_name)?)
     }
 
     fn message<'a>(&self, all: &'a [Indexed], name: Option<&str>) -> Result<&'a Indexed, EncodeError> {

@@ -42,6 +42,11 @@ pub enum Problem {
     Ambiguous { one: String, other: String },
     #[error("is in a oneof with {other}: remove one of them")]
     SecondOfOneof { other: String },
+    #[error(
+        "is stored as {stored}, which the line has rounded: use a tool that keeps large numbers, such as jq 1.7. If the \
+         change is meant, remove the stored bytes from the line"
+    )]
+    Rounded { stored: String },
     /// A keyword of a JSON Schema does not hold.
     #[error("must be corrected: {reason}")]
     Invalid { reason: String },

@@ -423,8 +423,8 @@ fn endless_defaults_and_unions_are_refused() {
 fn bytes_that_decode_to_the_same_json_are_unchanged() {
     let encoder = encoder("AVRO", r#"["int", "long"]"#, &[]).expect("a schema");
     let as_long = Framed::of(KeyOrValue::Key, &[0, 0, 0, 0, 1, 2, 14], iter::empty()).expect("it has an id");
-    assert!(encoder.is_unchanged(&as_long, b" 7 ", None));
-    assert!(!encoder.is_unchanged(&as_long, b"8", None));
+    assert_eq!(encoder.is_unchanged(&as_long, b" 7 ", None), Ok(true));
+    assert_eq!(encoder.is_unchanged(&as_long, b"8", None), Ok(false));
 }
 
 #[test]
