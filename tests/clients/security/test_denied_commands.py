@@ -32,6 +32,7 @@ def test_each_denial_names_the_right_and_its_resource(site):
     broker, _, alice = site
     unnamed = {}
     for command, right in [
+        ("topic describe other", "Describe on the topic"),
         ("topic create other", "Create on the topic"),
         ("topic delete orders", "Delete on the topic"),
         ("topic add-partitions orders --partitions 2", "Alter on the topic"),
@@ -43,8 +44,10 @@ def test_each_denial_names_the_right_and_its_resource(site):
         ("produce orders", "Write on the topic"),
         ("consume orders", "Read on the topic"),
         ("consume orders --group billing", "Read on the group"),
+        ("group describe other", "Describe on the group"),
         ("group seek billing --topic orders --to 1", "Read on the group"),
         ("group delete billing", "Delete on the group"),
+        ("txn describe other", "Describe on the transactional id"),
         ("user list", "Describe on the cluster"),
         ("acl list", "Describe on the cluster"),
         ("acl add --user alice --topic orders --operation all", "Alter on the cluster"),

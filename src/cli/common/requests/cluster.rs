@@ -21,6 +21,7 @@ use millrace_net::{
 };
 
 use super::attempts::Attempts;
+use super::rights::{Operation, check_right};
 
 /// How long a command waits for a leader or a coordinator before it gives up: longer than an
 /// election, and than `broker.session.timeout.ms`, after which a node that is cut off is replaced.
@@ -136,7 +137,7 @@ impl Cluster {
         }
         // A topic whose partitions have no leader yet is complete otherwise.
         if topic.error_code != ResponseError::LeaderNotAvailable.code() {
-            ClientError::check_about(&format!("topic {name}"), topic.error_code, None)?;
+            check_right(&format!("topic {name}"), topic.error_code, Operation::Describe)?;
         }
         topic.partitions.sort_by_key(|p| p.partition_index);
         Ok(topic)
@@ -264,6 +265,9 @@ impl Cluster {
         let found = self.any.call(3, &request)?;
         if is_coordinator_elsewhere(found.error_code) {
             return Ok(None);
+        }
+        if found.error_message.as_ref().is_none_or(|text| text.is_empty()) {
+            check_right(about, found.error_code, Operation::Describe)?;
         }
         ClientError::check_about(about, found.error_code, found.error_message.as_ref())?;
         // Metadata leaves out a broker that is about to be found dead.

@@ -10,6 +10,7 @@ use millrace_net::kafka::messages::{
 };
 
 use super::cluster::Cluster;
+use super::rights::{Operation, check_right};
 
 /// All committed offsets of a group, by topic and partition.
 ///
@@ -26,12 +27,12 @@ pub fn fetch(
     };
     let answer = cluster.ask_coordinator(group, 7, &request, |r| r.error_code)?;
     let about = format!("group {group}");
-    ClientError::check_about(&about, answer.error_code, None)?;
+    check_right(&about, answer.error_code, Operation::Describe)?;
     let mut found = BTreeMap::new();
     for topic in answer.topics {
         let mut offsets = BTreeMap::new();
         for partition in topic.partitions {
-            ClientError::check_about(&about, partition.error_code, None)?;
+            check_right(&about, partition.error_code, Operation::Describe)?;
             if partition.committed_offset >= 0 {
                 offsets.insert(partition.partition_index, partition.committed_offset);
             }

@@ -18,6 +18,7 @@ use millrace_net::kafka::messages::{
 use thiserror::Error;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
+use super::rights::{Operation, check_right};
 use super::{attempts::Attempts, cluster::Cluster};
 
 /// How long partitions without a leader are waited for: several times the election after a
@@ -130,7 +131,7 @@ fn list_isolated(
                     found.insert(partition.partition_index, partition.offset);
                 } else if !is_passing(partition.error_code) {
                     let what = format!("partition {} of topic {topic}", partition.partition_index);
-                    ClientError::check_about(&what, partition.error_code, None)?;
+                    check_right(&what, partition.error_code, Operation::Describe)?;
                 }
             }
         }

@@ -16,6 +16,7 @@ use millrace_net::kafka::{
     },
 };
 
+use super::rights::{Operation, check_right};
 use super::{
     attempts::Attempts,
     cluster::{Cluster, PATIENCE, is_coordinator_elsewhere},
@@ -118,7 +119,7 @@ pub fn describe(
     if state.error_code == ResponseError::TransactionalIdNotFound.code() {
         return Ok(None);
     }
-    ClientError::check_about(&format!("transactional id {id}"), state.error_code, None)?;
+    check_right(&format!("transactional id {id}"), state.error_code, Operation::Describe)?;
     Ok(Some(state))
 }
 
@@ -137,7 +138,7 @@ pub fn fence(cluster: &mut Cluster, id: &ByteString, timeout_ms: i32) -> Result<
     loop {
         let code = (cluster.ask_transaction_coordinator(id, 4, &request, |r| r.error_code)?).error_code;
         if code != ResponseError::ConcurrentTransactions.code() || !attempts.wait_next() {
-            return ClientError::check_about(&format!("transactional id {id}"), code, None);
+            return check_right(&format!("transactional id {id}"), code, Operation::Write);
         }
     }
 }
@@ -303,5 +304,5 @@ pub fn abort_on_partition(cluster: &mut Cluster, open: &Open) -> Result<(), Clie
     let topics = response.markers.iter().flat_map(|marker| &marker.topics);
     let result = topics.flat_map(|topic| &topic.partitions).next();
     let result = result.ok_or_else(|| ClientError::Response("it does not have the partition".to_owned()))?;
-    ClientError::check_about(&about(&open.partition), result.error_code, None)
+    check_right(&about(&open.partition), result.error_code, Operation::Alter)
 }
