@@ -183,6 +183,13 @@ def test_dashboard_and_alerts_use_metrics_that_exist(monitored_cluster, make_bro
         offsets = ConsumerGroupTopicPartitions(group, [TopicPartition("spread", n, 0) for n in range(3)])
         admin.alter_consumer_group_offsets([offsets])[group].result(30)
     known = {key[0] for path in ["/metrics", "/metrics/partitions"] for key in samples(port, path)}
+    # This group has rebalanced, and has lost a record.
+    run(source, "topic", "create", "trimmed", "--partitions", 1)
+    run(source, "produce", "trimmed", input="read\n")
+    run(source, "consume", "trimmed", "--group", "overtaken")
+    run(source, "produce", "trimmed", input="lost\n")
+    run(source, "topic", "trim", "trimmed", "--partition", 0, "--before", "end")
+    known.update(key[0] for key in samples(tiered_port, "/metrics/partitions"))
     while_tiered = {"millrace_tiering_last_backup_age_seconds", "millrace_tiering_remote_bytes"}
     wait("the source has metrics of its store", lambda: known.update(key[0] for key in samples(tiered_port)) or while_tiered <= known)
     folder = ROOT / "scripts" / "observability"
