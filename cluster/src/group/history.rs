@@ -15,8 +15,8 @@ use super::member::GroupMember;
 
 /// Events that are kept of one group.
 const EVENTS_MAX: usize = 32;
-/// Memory of the events of one partition of `__consumer_offsets`: about a thousand. Beyond it, the groups that have been
-/// quiet for longest lose theirs.
+/// Memory of the events of one partition of `__consumer_offsets`: about a thousand. Beyond it, the groups that have
+/// been quiet for longest lose theirs.
 const BYTES_MAX: usize = 256 << 10;
 /// Lines that such a partition logs in [`LOG_PERIOD_MS`]. A client can join and leave a thousand times a second.
 const LINES_MAX: u32 = 100;

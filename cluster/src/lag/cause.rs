@@ -281,7 +281,8 @@ impl Case<'_> {
                 ))
             } else if partition.position == Position::Unbegun {
                 Cause::unknown(format!(
-                    "{reader} has committed nothing in {name} for {idle}. It is stuck, does not commit, or began at the end"
+                    "{reader} has committed nothing in {name} for {idle}. It is stuck, does not commit, or began at \
+                     the end"
                 ))
             } else {
                 CauseKind::Stuck.because(format!(

@@ -5,8 +5,8 @@
 //! offset. Without a position in a partition of an [assigned topic](crate::group::classic::Group::assigned_topics), it
 //! stands at the log start offset. A new group that is stuck would otherwise seem to have no lag.
 //!
-//! The age and the cause of lag begin as the [`facts`] of a group's coordinator: its positions, how fast those move, and
-//! the members. [`calls`] add what the partitions' leaders know, which find ages with [`append_times`]. [`cause()`]
+//! The age and the cause of lag begin as the [`facts`] of a group's coordinator: its positions, how fast those move,
+//! and the members. [`calls`] add what the partitions' leaders know, which find ages with [`append_times`]. [`cause()`]
 //! judges the result, and [`verdict`] is what users get.
 
 pub mod append_times;

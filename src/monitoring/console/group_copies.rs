@@ -67,8 +67,8 @@ pub(super) struct GroupCopy {
     /// Whether a share group has to do all records of the partitions that it has not begun.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub begins_at_start: bool,
-    /// The age and the cause of its lag; `None` if its coordinator could not find them. Without details, only the topics
-    /// that have either are listed.
+    /// The age and the cause of its lag; `None` if its coordinator could not find them. Without details, only the
+    /// topics that have either are listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verdicts: Option<Vec<TopicVerdict>>,
     /// Set only if this group was requested.

@@ -89,6 +89,9 @@ export function groupList(query, response, none) {
 /** @type {Page} */
 export async function groupsPage(query, signal) {
   const response = await getGroups(query, signal)
-  const none = ['There are no groups that you may see. Start a consumer in one with ', code('millrace consume TOPIC --group NAME'), '.']
+  const none = [
+    'There are no groups that you may see. Start a consumer in one with ',
+    code('millrace consume TOPIC --group NAME'), '.',
+  ]
   return { title: 'Groups', content: [heading('Groups'), groupList(query, response, none)], responses: [response] }
 }
