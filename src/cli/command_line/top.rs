@@ -214,9 +214,13 @@ impl Screen {
         let heights = tables.iter().map(|table| Constraint::Max(table.lines().count() as u16));
         let areas = Layout::vertical(heights).spacing(1).split(below);
         for (table, area) in tables.iter().zip(areas.iter()) {
-            let mut text = Text::raw(table);
-            text.lines[0] = text.lines[0].clone().reversed();
-            frame.render_widget(text, *area);
+            for (index, (line, row)) in table.lines().map(Line::raw).zip(area.rows()).enumerate() {
+                let is_cut = line.width() > width;
+                frame.render_widget(if index == 0 { line.reversed() } else { line }, row);
+                if is_cut {
+                    frame.render_widget(Line::raw("…").right_aligned(), row);
+                }
+            }
         }
     }
 }
