@@ -195,6 +195,8 @@ pub(crate) enum JsonError {
     Missing(&'static str),
     #[error("the value is only given in value_decoded: add --encode")]
     OnlyDecoded,
+    #[error("value is null, but value_decoded is not: remove value_decoded for a tombstone, or else value")]
+    NullAndDecoded,
     #[error("a header has no key")]
     NoHeaderName,
 }
@@ -218,6 +220,7 @@ pub(crate) fn parse(line: &[u8], is_encoded: bool) -> Result<Option<Parsed>, Jso
     let value = match decode_required("the value", json.value, json.value_base64) {
         Err(JsonError::Missing(_)) if json.value_decoded.is_some() && is_encoded => None,
         Err(JsonError::Missing(_)) if json.value_decoded.is_some() => return Err(JsonError::OnlyDecoded),
+        Ok(None) if json.value_decoded.is_some() && is_encoded => return Err(JsonError::NullAndDecoded),
         value => value?,
     };
     Ok(Some(Parsed {

@@ -98,13 +98,29 @@ def test_keys_are_encoded_and_an_unchanged_one_keeps_its_bytes(broker):
     _, as_int, as_long = printed(broker, "orders")
     assert as_long["key_decoded"]["json"] == {"id": 7} and as_long["value"] is None
 
-    produce_json(broker, "orders", as_long | {"value_decoded": as_int["value_decoded"]})
+    revived = as_long | {"value_decoded": as_int["value_decoded"]}
+    assert "remove value_decoded for a tombstone" in produce_json(broker, "orders", revived, code=1)
+    del revived["value"]
+    produce_json(broker, "orders", revived)
     produce_json(broker, "orders", {"key_decoded": {"json": {"id": 8}}, "value": AVRO_JSON})
     first, *messages = stored(broker, "orders", 5)
     assert [message.key() for message in messages] == [prefix + key for key in [b"\0\x0e", b"\2\x0e", b"\2\x0e", b"\0\x10"]]
     assert [message.value() for message in messages] == [first.value(), None, first.value(), first.value()]
     context = SerializationContext("orders", MessageField.KEY)
     assert AvroDeserializer(client(broker.registry.url))(messages[3].key(), context) == {"id": 8}
+
+
+def test_a_correction_does_not_change_the_type_of_another_number(broker):
+    fields = [{"name": "id", "type": "int"}, {"name": "n", "type": ["int", "long"]}]
+    broker.registry.register("t-value", {"schema": json.dumps({"type": "record", "name": "T", "fields": fields})})
+    run(broker, "topic", "create", "t", "--partitions", 1)
+    run(broker, "produce", "t", "--encode", input='{"id":1,"n":{"long":5}}')
+    (record,) = printed(broker, "t")
+    record["value_decoded"]["json"]["id"] = 2
+    assert ".n fits both int and long" in produce_json(broker, "t", record, code=1)
+    record["value_decoded"]["json"]["n"] = {"long": 5}
+    produce_json(broker, "t", record)
+    assert [message.value()[5:] for message in stored(broker, "t", 2)] == [b"\2\2\x0a", b"\4\2\x0a"]
 
 
 def test_nothing_is_written_from_the_line_that_does_not_fit(broker):

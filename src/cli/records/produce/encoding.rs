@@ -215,12 +215,11 @@ impl<'a> Encoding<'a> {
         let type_name = choice.type_name.or(own_name.filter(|_| encoder.has_messages()));
         let headers = record.headers.iter().map(|(name, value)| (&name[..], value.as_deref()));
         let framed = stored.and_then(|bytes| Framed::of(part, bytes, headers));
-        if let Some(framed) = framed
-            && encoder.is_unchanged(&framed, json, type_name)?
-        {
-            return Ok(None);
-        }
-        Ok(Some(encoder.encode(json, type_name)?))
+        Ok(match framed {
+            Some(framed) if encoder.is_unchanged(&framed, json, type_name)? => None,
+            Some(_) => Some(encoder.encode_edited(json, type_name)?),
+            None => Some(encoder.encode(json, type_name)?),
+        })
     }
 
     fn encoder(&mut self, topic: &str, part: KeyOrValue, id: Option<SchemaId>) -> Result<&Encoder, Problem> {

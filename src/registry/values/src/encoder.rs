@@ -4,7 +4,7 @@ use serde_json::error::Category;
 use thiserror::Error;
 
 use crate::{
-    avro,
+    avro::{self, encode::Numbers},
     decoder::{Decoder, Format, ValueType},
     error::quoted,
     frame::{Framed, SchemaId, TypeId},
@@ -132,12 +132,25 @@ impl Encoder {
     /// # Errors
     /// [`EncodeError`].
     pub fn encode(&self, json: &[u8], type_name: Option<&str>) -> Result<Encoded, EncodeError> {
+        self.write(json, type_name, Numbers::Guessed)
+    }
+
+    /// As [`encode`](Self::encode), for the edited JSON of a stored value. That does not say in which branch of an Avro
+    /// union a number was.
+    ///
+    /// # Errors
+    /// Also if a number fits several branches, and names none.
+    pub fn encode_edited(&self, json: &[u8], type_name: Option<&str>) -> Result<Encoded, EncodeError> {
+        self.write(json, type_name, Numbers::Refused)
+    }
+
+    fn write(&self, json: &[u8], type_name: Option<&str>, numbers: Numbers) -> Result<Encoded, EncodeError> {
         let of = self.value_type(type_name)?;
         let value = parse(json)?;
         let mut frame = self.id.to_bytes();
         let mut payload = Vec::new();
         let written = match &self.writer {
-            Writer::Avro(schema) => avro::encode::write(schema, &value, json.len(), &mut payload),
+            Writer::Avro(schema) => avro::encode::write(schema, &value, json.len(), numbers, &mut payload),
             Writer::Protobuf(messages) => {
                 let message = self.message(messages, type_name)?;
                 frame.extend(&message.indexes);

@@ -1,7 +1,7 @@
 //! Writes JSON in Avro's binary encoding: the reverse of [`value`](super::value).
 //!
-//! The JSON does not name the branch of a union. A value that fits several is refused, unless it is a
-//! number, and can then be written as in Avro's own JSON encoding: `{"shop.Refund": {…}}`.
+//! The JSON does not name the branch of a union. A value that fits several is refused, and can then be
+//! written as in Avro's own JSON encoding: `{"shop.Refund": {…}}`. A number's branch may be [`Numbers::Guessed`].
 
 use indexmap::IndexMap;
 use uuid::Uuid;
@@ -19,8 +19,22 @@ use crate::{
 /// The branches that a number is tried in, the most exact first. A decimal is tried last.
 const NUMBERS: [&str; 4] = ["int", "long", "double", "float"];
 
+/// What becomes of a number that fits several branches of a union.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Numbers {
+    Guessed,
+    /// A guess could change the type of a stored number that nobody has edited.
+    Refused,
+}
+
 /// Appends a value, which was parsed from `json_bytes` bytes.
-pub(crate) fn write(schema: &Schema, json: &Json, json_bytes: usize, out: &mut Vec<u8>) -> Result<(), Misfit> {
+pub(crate) fn write(
+    schema: &Schema,
+    json: &Json,
+    json_bytes: usize,
+    numbers: Numbers,
+    out: &mut Vec<u8>,
+) -> Result<(), Misfit> {
     // Confluent's serializers write a schema of plain bytes without the length.
     if let Type::Primitive { name, properties } = &schema.root
         && *name == "bytes"
@@ -34,6 +48,7 @@ pub(crate) fn write(schema: &Schema, json: &Json, json_bytes: usize, out: &mut V
         out,
         depth: 0,
         steps_left: ENCODING_STEPS_START + ENCODING_STEPS_PER_BYTE * json_bytes,
+        numbers,
         is_default: false,
         defaults_used: 0,
     };
@@ -52,6 +67,7 @@ struct Writer<'a> {
     depth: usize,
     /// Unions within unions, and defaults within defaults, can take exponential work.
     steps_left: usize,
+    numbers: Numbers,
     /// The JSON is a default of the schema, in which each character of a string of bytes is a byte.
     is_default: bool,
     defaults_used: usize,
@@ -238,7 +254,7 @@ impl Writer<'_> {
                 Err(misfit) => misfits.push(misfit),
             }
         }
-        if is_number || self.is_default {
+        if (is_number && self.numbers == Numbers::Guessed) || self.is_default {
             fits.truncate(1);
         }
         // Decoding writes all fields of a record.
