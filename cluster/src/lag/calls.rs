@@ -117,6 +117,6 @@ pub struct Locks {
 pub struct ThrottledFetcher {
     pub client_id: String,
     pub host: String,
-    /// The sum of its delays in the last minute.
+    /// The sum of its delays since it last had a minute without one.
     pub throttled_ms: u64,
 }

@@ -206,7 +206,7 @@ impl Case<'_> {
         let producer = log.open_producer.filter(|_| is_held)?;
         Some(CauseKind::OpenTransaction.because(format!(
             "a transaction of producer {producer} has been open at offset {stable} of {} for {}, and read_committed \
-             consumers wait for its end: `millrace txn list` names it",
+             consumers wait for its end: `millrace txn list` names it, if you may describe it",
             self.name(partition),
             span(oldest.age_ms)
         )))
@@ -220,7 +220,7 @@ impl Case<'_> {
             .churn(self.late_ms)
             .filter(|_| !self.group.is_share)?;
         Some(CauseKind::Rebalances.because(format!(
-            "the group has rebalanced {} times in {}, and client {:?} at {} has caused {} of them. Its last member {}. \
+            "the group has rebalanced {} times in {}, and client {:?} at {} has caused {} of them. Most recently, its member {}. \
              Check whether it crashes, or exceeds max.poll.interval.ms",
             churn.rebalances,
             span(churn.span_ms),
@@ -249,7 +249,7 @@ impl Case<'_> {
         };
         (member.throttled_ms > 0).then(|| {
             CauseKind::Quota.because(format!(
-                "a quota has delayed the fetches of {} by {} in the last minute: `millrace quota list` shows it",
+                "a quota has delayed the fetches of {} by {} so far: raise its consumer_byte_rate, or read less",
                 member.client,
                 span(member.throttled_ms.try_into().unwrap_or(i64::MAX))
             ))
@@ -322,7 +322,7 @@ impl Case<'_> {
         };
         let Some((pace, arrival_ms)) = partition.pace.filter(is_telling).zip(partition.arrival_ms) else {
             return Cause::unknown(format!(
-                "the group has not read {name} for long enough since it last changed"
+                "it has watched {name} for too short a time since the group's members or its coordinator changed"
             ));
         };
         let read_rate = rate(pace.records, pace.span_ms);

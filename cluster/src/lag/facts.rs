@@ -50,7 +50,7 @@ pub struct GroupFacts {
 #[derive(Clone, Debug)]
 pub struct MemberFacts {
     pub client: Client,
-    /// How long a quota has delayed its fetches in the last minute.
+    /// How long a quota has delayed its fetches, if one has in the last minute.
     pub throttled_ms: u64,
 }
 

@@ -26,7 +26,7 @@ use millrace_cli_common::requests::{
 };
 use millrace_client::{
     assignors,
-    requests::{ClientError, error::explain, terminal::escaped},
+    requests::{ClientError, error::explain, tell, terminal::escaped},
 };
 use millrace_cluster::lag;
 use millrace_net::kafka::{
@@ -374,6 +374,20 @@ fn assign<'a>(
     }
 }
 
+/// The assignments of a classic group are opaque to brokers, which therefore show all of them.
+fn remove_hidden_topics(cluster: &mut Cluster, assigned: &mut Assigned) -> Result<(), ClientError> {
+    let names = Vec::from_iter(assigned.keys().cloned());
+    for topic in cluster.metadata(Some(&names))?.topics {
+        if topic.error_code == ResponseError::TopicAuthorizationFailed.code() {
+            assigned.remove(&topic.name.unwrap_or_default());
+        }
+    }
+    if assigned.len() < names.len() {
+        tell("millrace: the group also reads topics that you may not describe, which are left out");
+    }
+    Ok(())
+}
+
 fn committed_positions(cluster: &mut Cluster, group: &ByteString) -> Result<ByPartition<Position>, ClientError> {
     let position = |(partition, offset)| {
         let offset = Some(offset);
@@ -396,6 +410,7 @@ fn partitions(
     mut members: Assigned,
     is_shared: bool,
 ) -> Result<Vec<GroupPartition>, ClientError> {
+    remove_hidden_topics(cluster, &mut members)?;
     for (topic, positions) in positions {
         let of_topic = members.entry(topic.clone()).or_default();
         positions.keys().for_each(|p| _ = of_topic.entry(*p).or_default());

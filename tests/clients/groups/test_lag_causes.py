@@ -8,12 +8,15 @@ import sys
 import time
 
 import pytest
+from acls import Secured
 from browser import console_tab, needs_chromium
 from commands import millrace, run, shown
 from confluent_kafka import Consumer, Producer, TopicPartition
 from conftest import ROOT, Broker, free_port
 from console_cluster import ConsoleCluster
 from group_requests import GroupClient
+from logins import ADMIN, command_config
+from logins import client as login_of
 from monitoring import get, samples
 from playwright.sync_api import expect
 from share_requests import REJECT, Queue
@@ -205,7 +208,7 @@ def test_repeated_rebalances_name_their_client(team, protocol):
         flaky.close()
         wait("one has both", lambda: partition_counts(steady) == [2])
     sentence = team.cause("rebalances", "1ms")
-    assert re.match(r'the group has rebalanced 7 times in .*, and client "flaky" at 127.0.0.1 has caused 6 of them. Its last member left', sentence)
+    assert re.match(r'the group has rebalanced 7 times in .*, and client "flaky" at 127.0.0.1 has caused 6 of them. Most recently, its member left', sentence)
     assert team.metric("rebalances_total") == 7
 
 
@@ -488,6 +491,19 @@ def test_acls_hide_ages_causes_and_problems(cluster):
     wait("none is named", lambda: problems() == [0, 0])
     for told in [shown(cluster, "group", "describe", "billing"), cluster.until("group", id="billing")]:
         assert (told["age_ms"], told["cause"]) == (None, None) and "salaries" not in json.dumps(told)
+
+
+def test_a_hidden_topic_of_a_classic_member_is_left_out(make_broker, tmp_path):
+    site = Secured(make_broker, tmp_path)
+    site.allow("describe", "--group", "mixed")
+    site.allow("describe", "--topic", "t")
+    as_alice = command_config(tmp_path, login_of(site.broker, **{"sasl.username": "alice", "sasl.password": "a"}))
+    with contextlib.closing(Consumer(login_of(site.broker, **ADMIN) | {"group.id": "mixed"})) as member:
+        member.subscribe(["t", "secret"])
+        wait("both are assigned", lambda: member.poll(0.1) or len(member.assignment()) == 2)
+        out, error = millrace("group", "describe", "mixed", "--output", "json", "-b", site.broker.bootstrap, *as_alice)
+    assert [row["topic"] for row in json.loads(out)["partitions"]] == ["t"]
+    assert "left out" in error and "secret" not in out.decode() + error
 
 
 def test_thousands_of_groups_get_their_ages(make_broker):

@@ -151,7 +151,7 @@ impl Answers {
         self.by_question.get(question)
     }
 
-    /// How long quotas have delayed a client's fetches in the last minute.
+    /// How long quotas have delayed a client's fetches, if they have in the last minute.
     pub(super) fn throttled_ms(&self, host: &str, client_id: &str) -> u64 {
         let found = self.throttled.get(host).and_then(|clients| clients.get(client_id));
         found.copied().unwrap_or(0)

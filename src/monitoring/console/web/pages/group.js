@@ -178,7 +178,7 @@ export async function groupPage(query, signal) {
     section('Partitions', list({
       query, response: group, noun: 'partition', filter: 'topic or member', defaultSort: 'topic',
       columns: positionColumns(group.type === 'share'), key: row => `${row.topic} ${row.partition}`,
-      none: 'The group has no offsets or assigned partitions. They appear when a member subscribes to a topic.',
+      none: 'The group has no offsets or partitions that you may see. They appear when a member subscribes to a topic.',
     })),
     group.topology && section('Topology', table(SUBTOPOLOGY_COLUMNS, group.topology.subtopologies, one => one.id)),
     section('Members', members(query, group)),
