@@ -5,7 +5,7 @@ use std::rc::Rc;
 use millrace_broker::{
     kafka::{
         common::clients::{ClientList, ClientRow, ClientsQuery},
-        service::activity,
+        service::Service,
     },
     replication::calls::Channel,
 };
@@ -110,7 +110,7 @@ fn key<'a>(row: &'a ClientRow, column: &'static str) -> Key<'a> {
 /// Responds with this node's clients.
 pub(super) async fn own(console: &Console, viewer: &Viewer, query: &ClientsQuery) -> Reply {
     viewer.require_login()?;
-    let shards = console.on_shards(activity::sample).await;
+    let shards = console.on_shards(Service::sample_clients).await;
     let samples = shards.iter().flatten().flatten();
     json(&Partial::of_shards(
         query.select(samples, &viewer.view, viewer, &viewer.principal()),

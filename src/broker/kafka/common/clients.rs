@@ -26,7 +26,7 @@ use crate::{
         auth::authorizer::{Access, Authorizer},
         service::{
             Peer, Service,
-            activity::{self, ClientName, ClientSample, Direction},
+            activity::{ClientName, ClientSample, Direction},
         },
     },
     node::services::NodePlatform,
@@ -296,7 +296,7 @@ impl ClientsQuery {
         // Each answer in progress has a copy of all clients.
         let _turn = service.listing.acquire(1).await;
         let shards = service.router.shards();
-        let of_shard = |shard| service.router.call(service, shard, activity::sample);
+        let of_shard = |shard| service.router.call(service, shard, Service::sample_clients);
         let samples = concurrently(shards, (0..shards).map(of_shard)).await;
         let samples = samples.into_iter().collect::<Result<Vec<_>, _>>()?;
         let access = peer.access.copy();

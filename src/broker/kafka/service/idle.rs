@@ -233,7 +233,11 @@ pub async fn watch(service: &Service<impl NodePlatform>) {
             continue;
         }
         next_look = service.context.now() + pause;
-        service.activity.advance(&service.clients, service.context.now());
+        service.activity.advance(
+            &service.clients.users,
+            &service.clients.throttled,
+            service.context.now(),
+        );
         let to_receive = Patience::new(stuck_max, service.requests.is_waited_for(), HURRY_TO_SEND);
         let to_send = Patience::new(stuck_max, service.answers.is_waited_for(), HURRY_TO_READ);
         service

@@ -67,7 +67,9 @@ impl Meter {
             software: Arc::clone(&self.software.borrow()),
             address: self.address.ip().to_canonical(),
         };
-        let record = service.activity.connect(name, &service.clients, service.context.now());
+        let record = service
+            .activity
+            .connect(name, &service.clients.users, service.context.now());
         self.record.replace(Some(record));
     }
 

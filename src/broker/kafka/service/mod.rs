@@ -4,7 +4,7 @@
 //! Its parts are [`endpoints`] (addresses that clients see), [`sessions`] (of fetches),
 //! [`share_sessions`], [`quotas`] (how fast clients may be), [`idle`] (closes connections without
 //! traffic), `certificates` (ends connections with invalid ones), [`api_stats`], [`activity`] (what
-//! each client does), [`meter`] (counts that for one connection) and [`throttled`].
+//! each client does) and [`meter`] (counts that for one connection).
 
 pub mod activity;
 pub mod admission;
@@ -23,7 +23,6 @@ mod reply;
 pub(crate) mod sessions;
 pub mod share_sessions;
 pub mod subscriptions;
-pub mod throttled;
 mod unappended;
 
 use std::{
@@ -42,7 +41,7 @@ use millrace_engine::{
 };
 
 use self::{
-    activity::{Activity, users::UserTotals},
+    activity::{Activity, ClientSample, throttled::Throttled, users::UserTotals},
     admission::Admission,
     api_stats::ApiStats,
     certificates::Certificates,
@@ -51,7 +50,6 @@ use self::{
     sessions::Sessions,
     share_sessions::ShareSessions,
     subscriptions::Subscriptions,
-    throttled::Throttled,
 };
 pub use self::{local::Local, owner::Owner, peer::Peer, reply::Reply, unappended::Unappended};
 use super::{
@@ -296,6 +294,11 @@ impl<P: NodePlatform> Service<P> {
         self.mirrors
             .get()
             .expect("a shard has its mirrors before its first request")
+    }
+
+    /// All clients of this shard as they are now. No ACL has been applied.
+    pub async fn sample_clients(self: Rc<Self>) -> Vec<ClientSample> {
+        self.activity.sample(&self.context.host).await
     }
 
     /// Returns unused fetch sessions to the node's pool while the broker runs.

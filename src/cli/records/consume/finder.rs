@@ -22,7 +22,7 @@ use millrace_client::{
 use super::{
     decoding::Decoding,
     plan::Places,
-    reading::{LEAVING, TICK},
+    waits::{LEAVING, TICK},
 };
 use crate::client_errors::explained;
 

@@ -10,6 +10,7 @@ mod plan;
 mod printer;
 mod reading;
 mod tail;
+mod waits;
 mod working;
 
 use std::{

@@ -19,7 +19,7 @@ use millrace_client::{
 
 use super::{
     printer::Printer,
-    reading::{LEAVING, TICK},
+    waits::{LEAVING, TICK},
 };
 use crate::client_errors::explained;
 

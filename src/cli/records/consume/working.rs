@@ -22,7 +22,8 @@ use millrace_net::kafka::messages::{ShareGroupDescribeRequest, ShareGroupDescrib
 
 use super::{
     printer::{OUTPUT_BYTES, Printer, output_failed},
-    reading::{LEAVING, PIECE_BYTES, TICK},
+    reading::PIECE_BYTES,
+    waits::{LEAVING, TICK},
 };
 use crate::client_errors::explained;
 

@@ -167,8 +167,8 @@ impl State {
 }
 
 #[derive(Debug)]
-pub(in crate::kafka::service) struct ClientRecord {
-    pub(in crate::kafka::service) name: Arc<ClientName>,
+pub(crate) struct ClientRecord {
+    pub(crate) name: Arc<ClientName>,
     shared: Rc<Shared>,
     first_seen: Instant,
     state: RefCell<State>,
@@ -197,7 +197,7 @@ impl ClientRecord {
         }
     }
 
-    pub(in crate::kafka::service) fn disconnect(&self) {
+    pub(crate) fn disconnect(&self) {
         let mut state = self.state.borrow_mut();
         state.connections -= 1;
         if state.connections == 0 {
@@ -212,7 +212,7 @@ impl ClientRecord {
         (state.connections == 0).then(|| self.shared.period.get() - state.departed_in)
     }
 
-    pub(in crate::kafka::service) fn count_request(&self, latency: Option<Duration>) {
+    pub(crate) fn count_request(&self, latency: Option<Duration>) {
         let counts = &mut self.state.borrow_mut().current;
         counts.requests += 1;
         if let Some(latency) = latency {
@@ -222,13 +222,13 @@ impl ClientRecord {
         }
     }
 
-    pub(in crate::kafka::service) fn count_errors(&self, code: i16, count: u32, now: Instant) {
+    pub(crate) fn count_errors(&self, code: i16, count: u32, now: Instant) {
         let mut state = self.state.borrow_mut();
         state.current.errors += u64::from(count);
         state.last_error = Some((code, now));
     }
 
-    pub(in crate::kafka::service) fn count_bytes(&self, direction: Direction, key: PartitionKey, bytes: u64) {
+    pub(crate) fn count_bytes(&self, direction: Direction, key: PartitionKey, bytes: u64) {
         let state = &mut *self.state.borrow_mut();
         match direction {
             Direction::Produced => state.current.produced_bytes += bytes,
@@ -247,7 +247,7 @@ impl ClientRecord {
     }
 
     /// Notes that a quota holds back a connection for `pause`.
-    pub(in crate::kafka::service) fn count_pause(&self, pause: Duration, is_of_fetch: bool, now: Instant) {
+    pub(crate) fn count_pause(&self, pause: Duration, is_of_fetch: bool, now: Instant) {
         let mut state = self.state.borrow_mut();
         let counted_until = state.throttled_until.map_or(now, |until| until.max(now));
         state.current.throttled += (now + pause).saturating_duration_since(counted_until);
@@ -255,12 +255,12 @@ impl ClientRecord {
         state.has_throttled_fetches |= is_of_fetch;
     }
 
-    pub(in crate::kafka::service) fn is_throttle_line_due(&self) -> bool {
+    pub(crate) fn is_throttle_line_due(&self) -> bool {
         let last = self.state.borrow().throttle_line_in;
         last.is_none_or(|last| self.shared.period.get() - last >= THROTTLE_LINE_PERIODS)
     }
 
-    pub(in crate::kafka::service) fn note_throttle_line(&self) {
+    pub(crate) fn note_throttle_line(&self) {
         self.state.borrow_mut().throttle_line_in = Some(self.shared.period.get());
     }
 

@@ -10,6 +10,7 @@
 //! early.
 
 mod client;
+pub mod throttled;
 pub mod users;
 
 use std::{
@@ -25,8 +26,8 @@ use millrace_engine::host::Host;
 pub(super) use self::client::ClientRecord;
 use self::client::Shared;
 pub use self::client::{ClientName, ClientSample, Counts, Direction, PartitionSample};
-use super::{Clients, Service};
-use crate::{log_rate_limiter::LogRateLimiter, node::services::NodePlatform};
+use self::{throttled::Throttled, users::UserTotals};
+use crate::log_rate_limiter::LogRateLimiter;
 
 const PERIOD: Duration = Duration::from_secs(5);
 /// Periods for which a client without connections is kept, and a partition that a client no longer uses: 5 minutes.
@@ -58,9 +59,9 @@ impl Activity {
     }
 
     /// The record of a client, for one more connection.
-    pub(super) fn connect(&self, name: ClientName, clients: &Clients, now: Instant) -> Rc<ClientRecord> {
+    pub(super) fn connect(&self, name: ClientName, users: &UserTotals, now: Instant) -> Rc<ClientRecord> {
         if self.shared.departed.get() > DEPARTED_MAX {
-            self.forget_departed(0, clients, now);
+            self.forget_departed(0, users, now);
         }
         let mut records = self.records.borrow_mut();
         let new = |name: &Arc<ClientName>| Rc::new(ClientRecord::new(Arc::clone(name), Rc::clone(&self.shared), now));
@@ -70,15 +71,15 @@ impl Activity {
     }
 
     /// Forgets the clients that have had no connection for at least `periods`.
-    fn forget_departed(&self, periods: u32, clients: &Clients, now: Instant) {
+    fn forget_departed(&self, periods: u32, users: &UserTotals, now: Instant) {
         let mut records = self.records.borrow_mut();
         let departed = records.extract_if(|_, record| record.periods_away().is_some_and(|away| away >= periods));
         let rests = departed.map(|(name, record)| (name, record.end_period(now).counts));
-        clients.users.add(rests, now);
+        users.add(rests, now);
     }
 
     /// Begins the next period if it is due.
-    pub(super) fn advance(&self, clients: &Clients, now: Instant) {
+    pub(super) fn advance(&self, users: &UserTotals, throttled: &Throttled, now: Instant) {
         if now < self.current_began.get() + PERIOD {
             return;
         }
@@ -88,33 +89,32 @@ impl Activity {
         for (name, record) in &*self.records.borrow() {
             let ended = record.end_period(now);
             if ended.has_throttled_fetches {
-                clients.throttled.note(name, ended.counts.throttled, now);
+                throttled.note(name, ended.counts.throttled, now);
             }
             if ended.counts != Counts::default() {
                 counted.push((Arc::clone(name), ended.counts));
             }
         }
-        clients.users.add(counted, now);
+        users.add(counted, now);
         if self.shared.departed.get() > 0 {
-            self.forget_departed(KEPT_PERIODS, clients, now);
+            self.forget_departed(KEPT_PERIODS, users, now);
         }
     }
-}
 
-/// All clients of a shard as they are now. No ACL has been applied.
-pub async fn sample(service: Rc<Service<impl NodePlatform>>) -> Vec<ClientSample> {
-    let activity = &service.activity;
-    let records: Vec<Rc<ClientRecord>> = activity.records.borrow().values().cloned().collect();
-    let mut samples = Vec::with_capacity(records.len());
-    let mut since_pause = 0;
-    for record in records {
-        let sample = record.sample(activity.previous_began.get(), service.context.now());
-        since_pause += 1 + sample.partitions.len();
-        samples.push(sample);
-        if since_pause >= SAMPLED_AT_ONCE {
-            since_pause = 0;
-            service.context.host.yield_now().await;
+    /// All clients as they are now.
+    pub(super) async fn sample(&self, host: &impl Host) -> Vec<ClientSample> {
+        let records: Vec<Rc<ClientRecord>> = self.records.borrow().values().cloned().collect();
+        let mut samples = Vec::with_capacity(records.len());
+        let mut since_pause = 0;
+        for record in records {
+            let sample = record.sample(self.previous_began.get(), host.now());
+            since_pause += 1 + sample.partitions.len();
+            samples.push(sample);
+            if since_pause >= SAMPLED_AT_ONCE {
+                since_pause = 0;
+                host.yield_now().await;
+            }
         }
+        samples
     }
-    samples
 }

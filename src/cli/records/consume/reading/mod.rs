@@ -30,20 +30,17 @@ use self::idle::Activity;
 use super::{
     plan::Plan,
     printer::{Printer, output_failed},
+    waits::{LEAVING, TICK},
 };
 use crate::client_errors::explained;
 
 /// Time between commits.
 const COMMIT: Duration = Duration::from_secs(1);
-/// Longest wait between checks of signals, the output and the end offsets.
-pub(super) const TICK: Duration = Duration::from_millis(100);
 /// How long a member without partitions waits for others to give some up.
 const SHARING: Duration = Duration::from_secs(4);
 /// A member of a group writes in pieces that a pipe takes at once if it takes anything
 /// (`PIPE_BUF`), bytes.
 pub(super) const PIECE_BYTES: usize = 4096;
-/// How long the last commit is tried, and the one before a rebalance.
-pub(super) const LEAVING: Duration = Duration::from_secs(5);
 
 pub(super) struct Reading<'a> {
     plan: Plan,

@@ -9,7 +9,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::activity::ClientName;
+use super::ClientName;
 
 /// Time after its last delay for which a client counts as throttled.
 const KEPT: Duration = Duration::from_mins(1);
