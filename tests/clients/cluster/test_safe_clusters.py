@@ -49,7 +49,7 @@ def test_status_console_and_metrics_agree_and_the_remedy_works(make_cluster):
         status = run("cluster status --output json")
         survives = json.loads(status.stdout)["survives"]
         assert (status.returncode, survives["any_node"], survives["any_rack"]) == (0, is_safe, is_safe)
-        assert json.loads(get("console/overview"))["survives"] == survives
+        assert json.loads(get("console/overview"))["survives"] == survives | {"hidden_obstacles": 0}
         assert [float(value) for value in re.findall(r"survives_loss\{.*\} (.+)", get("metrics"))] == [is_safe] * 2
 
     expect(is_safe=True)

@@ -210,6 +210,7 @@ def test_groups_are_moved_and_deleted(broker):
     assert run(broker, *consume) == ""
     run(broker, "group", "seek", "mover", "--topic", "moved", "--to", 1)
     (partition,) = shown(broker, "group", "describe", "mover")["partitions"]
+    assert partition.pop("age_ms") > 0
     assert partition == {
         "topic": "moved", "partition": 0, "committed_offset": 1, "log_end_offset": 3, "lag": 2, "member": None,
     }
