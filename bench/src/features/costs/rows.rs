@@ -334,7 +334,8 @@ pub(super) const ROWS: &[Row] = &[
     Row {
         name: "list-clients",
         work: "`client list` prints N connected clients",
-        size: 1_000,
+        // A broker takes fewer than 10,000 connections if it may open 20,000 files.
+        size: 900,
         peer: Peer::None,
         run: connections::list_clients,
     },
