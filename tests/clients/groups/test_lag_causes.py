@@ -500,9 +500,9 @@ def test_a_hidden_topic_of_a_classic_member_is_left_out(make_broker, tmp_path):
     as_alice = command_config(tmp_path, login_of(site.broker, **{"sasl.username": "alice", "sasl.password": "a"}))
     with contextlib.closing(Consumer(login_of(site.broker, **ADMIN) | {"group.id": "mixed"})) as member:
         member.subscribe(["t", "secret"])
-        wait("both are assigned", lambda: member.poll(0.1) or len(member.assignment()) == 2)
+        wait("both are assigned", lambda: member.poll(0.1) or {assigned.topic for assigned in member.assignment()} == {"t", "secret"})
         out, error = millrace("group", "describe", "mixed", "--output", "json", "-b", site.broker.bootstrap, *as_alice)
-    assert [row["topic"] for row in json.loads(out)["partitions"]] == ["t"]
+    assert {row["topic"] for row in json.loads(out)["partitions"]} == {"t"}
     assert "left out" in error and "secret" not in out.decode() + error
 
 
