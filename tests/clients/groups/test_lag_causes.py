@@ -364,7 +364,13 @@ def test_partitions_that_a_share_group_has_not_begun_count_in_full(team):
             queue.add(100, partition)
         queue.assigned()
         assert [partition["lag"] for partition in team.describe()["partitions"]] == [100] * 3
-        page = json.loads(get(team.broker.admin_port, f"/console/group?id={queue.group}")[1])
+
+        def page_with_ends():
+            """Viewers share the ends of logs for a second, and those of an earlier test lack this topic."""
+            page = json.loads(get(team.broker.admin_port, f"/console/group?id={queue.group}")[1])
+            return all(row["lag"] is not None for row in page["rows"]) and page
+
+        page = wait("the console knows the topic", page_with_ends)
         assert [row["lag"] for row in page["rows"]] == [100] * 3 and page["lag"] == team.metric("total_lag") == 300
 
 
