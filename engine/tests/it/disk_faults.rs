@@ -22,6 +22,19 @@ use millrace_engine::{
     sync::concurrently,
 };
 
+/// A shard in a new folder that checks the free space each second, and runs no pass by itself.
+async fn open_with_housekeeping(host: &SimHost, config: ShardConfig) -> Shard<SimHost> {
+    recovery::recover(host, &config, 1).await.expect("a new folder");
+    let shard = Shard::open(host.clone(), config, Device::default())
+        .await
+        .expect("opened");
+    let s = shard.clone();
+    host.spawn(async move { s.run_commits().await });
+    let s = shard.clone();
+    host.spawn(async move { s.run_housekeeping().await });
+    shard
+}
+
 #[test]
 fn a_failed_journal_flush_takes_the_shard_offline_and_nothing_more_is_acknowledged() {
     let host = SimHost::new();
@@ -72,14 +85,7 @@ fn the_brokers_own_logs_may_use_the_space_that_is_kept_free() {
             free_bytes_min: kept,
             ..config(0, 1)
         };
-        recovery::recover(&host, &config, 1).await.expect("a new folder");
-        let shard = Shard::open(host.clone(), config, Device::default())
-            .await
-            .expect("opened");
-        let s = shard.clone();
-        host.spawn(async move { s.run_commits().await });
-        let s = shard.clone();
-        host.spawn(async move { s.run_housekeeping().await });
+        let shard = open_with_housekeeping(&host, config).await;
         shard.add_partition(LogState::new(key(0)), LOG);
         let internal = LogConfig {
             is_internal: true,
@@ -119,14 +125,7 @@ fn a_slow_pass_does_not_make_a_disk_with_room_seem_full() {
             recent_bytes: 1 << 20,
             ..config(0, 1)
         };
-        recovery::recover(&host, &config, 1).await.expect("a new folder");
-        let shard = Shard::open(host.clone(), config, Device::default())
-            .await
-            .expect("opened");
-        let s = shard.clone();
-        host.spawn(async move { s.run_commits().await });
-        let s = shard.clone();
-        host.spawn(async move { s.run_housekeeping().await });
+        let shard = open_with_housekeeping(&host, config).await;
         shard.add_partition(LogState::new(key(0)), LOG);
         host.sleep(Duration::from_secs(2)).await;
         // The journal has 8 KiB for each batch, which leaves 80 KiB.
