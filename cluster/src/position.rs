@@ -26,7 +26,7 @@ pub struct Progress {
 pub struct Pace {
     /// Time since the position last moved.
     pub idle_ms: i64,
-    /// It had moved by so many records in the `span_ms` before that.
+    /// The records by which it had moved in the `span_ms` before that.
     pub records: i64,
     pub span_ms: i64,
 }

@@ -48,7 +48,7 @@ pub struct ClientsQuery {
     pub topic: Option<String>,
     /// A part of any of the client's names, in lower case.
     pub text: Option<String>,
-    /// So many of the busiest clients, and as many topics; at most [`CLIENTS_MAX`].
+    /// The most clients, and the most topics, in the list. It is capped at [`CLIENTS_MAX`].
     pub limit: usize,
 }
 

@@ -28,7 +28,7 @@ use crate::{
     text::{Encoding, Fields, Format},
 };
 
-/// Records are written out when they have so many bytes.
+/// Bytes of printed records from which the output is written.
 pub(super) const OUTPUT_BYTES: usize = 32 << 10;
 /// Records with other keys after which the output is written, however short it is.
 const SKIPPED_MAX: u32 = 1 << 16;

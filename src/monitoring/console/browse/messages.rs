@@ -58,7 +58,7 @@ pub enum Task {
     Search {
         /// The text.
         text: String,
-        /// The step ends once it has searched so many bytes.
+        /// Searched bytes after which the step ends.
         bytes_max: u64,
         /// Whether records also match if they only look like the text on the page.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -72,7 +72,7 @@ pub enum Task {
         partition_count: u32,
         /// The partitions to search. Of others, only the first records are read. `None` for all.
         only: Option<BTreeSet<u32>>,
-        /// The step ends once it has searched so many bytes.
+        /// Searched bytes after which the step ends.
         bytes_max: u64,
     },
     /// None, but the counts of the keys from the start on.

@@ -126,7 +126,7 @@ impl Text {
         field.map(|bytes| Self::within(bytes, TEXT_MAX)).unwrap_or_default()
     }
 
-    /// Text as it is, other bytes as hexadecimal digits; cut after so many characters.
+    /// Text as it is, other bytes as hexadecimal digits; cut to a length of `characters`.
     pub(super) fn within(bytes: &[u8], characters: usize) -> Self {
         let (mut text, format, is_cut) = match std::str::from_utf8(bytes) {
             Ok(text) if text.len() <= characters => (text.to_owned(), Format::Text, false),

@@ -146,7 +146,7 @@ pub struct Matches {
     pub entries: Vec<RecordOrGap>,
     /// Records that were searched.
     pub records: u64,
-    /// It refuses records once it has searched so many.
+    /// Searched records after which it refuses further ones.
     pub(crate) records_max: u64,
     decoder: SearchDecoder,
     pub(crate) decoded: Vec<DecodedAt>,
