@@ -8,6 +8,7 @@ use std::{
 use millrace_records::kafka_batch::BATCH_HEADER_LEN;
 
 use super::{
+    active::ActivePartitions,
     batch::Identity,
     config::ProducerConfig,
     delivery::Delivery,
@@ -51,6 +52,8 @@ pub struct Status {
     pub requests: u64,
     /// Times that a partition had to send again.
     pub retries: u64,
+    /// Partitions whose records wait for a leader, or for a connection to it.
+    pub stranded_partitions: usize,
     /// A [`ProduceError::Delayed`] if pending records are not getting through.
     pub retrying: Option<Error>,
 }
@@ -77,17 +80,15 @@ pub struct ProducerMachine {
     topics: Topics,
     ledger: MemoryLedger,
     requests: Requests,
-    /// Slots of the partitions that have batches.
-    active: Vec<usize>,
+    active: ActivePartitions,
     /// Slots in which a batch was opened or filled since the last step.
     touched: Vec<usize>,
     candidates: Vec<Candidate>,
     /// Batches with a lower number do not linger.
     flush_below: u64,
-    /// The active partitions must be looked at now, at this time, or when a connection is ready.
+    /// The active partitions must be looked at now, or at this time.
     must_scan: bool,
     scan_at: Option<Instant>,
-    awaits_connection: bool,
     /// A batch could be sent, but its connection has too many requests in flight.
     awaits_room: bool,
     records_since_step: u32,
@@ -113,13 +114,12 @@ impl ProducerMachine {
             topics: Topics::default(),
             ledger: MemoryLedger::new(config.buffer_bytes, config.batch_bytes),
             requests: Requests::new(&config, &network),
-            active: Vec::new(),
+            active: ActivePartitions::default(),
             touched: Vec::new(),
             candidates: Vec::new(),
             flush_below: 0,
             must_scan: false,
             scan_at: None,
-            awaits_connection: false,
             awaits_room: false,
             records_since_step: 0,
             end: None,
@@ -184,7 +184,7 @@ impl ProducerMachine {
                 self.ledger.charge(&mut batch);
                 partition.queue.push_back(batch);
                 if !mem::replace(&mut partition.is_active, true) {
-                    self.active.push(slot);
+                    self.active.scanned.push(slot);
                 }
                 if let Mode::Transactional(transactions) = &mut self.mode {
                     transactions.add_partition(slot, partition);
@@ -261,10 +261,7 @@ impl ProducerMachine {
     /// Has a result once all records before the mark are acknowledged or failed. That is
     /// [`ProduceError::Incomplete`] if any record has failed since the last such result.
     pub fn poll_flush(&mut self, mark: FlushMark) -> Option<Result<(), Error>> {
-        let mut firsts = self
-            .active
-            .iter()
-            .filter_map(|slot| self.topics.partitions[*slot].queue.front());
+        let mut firsts = (self.active.slots()).filter_map(|slot| self.topics.partitions[slot].queue.front());
         firsts
             .all(|first| first.number >= mark.0)
             .then(|| self.ledger.failures.report())
@@ -343,7 +340,8 @@ impl ProducerMachine {
     /// # Errors
     /// [`ProduceError::Incomplete`], or else the failure of the producer or its last transaction.
     pub fn finish_close(&mut self, cause: &Error) -> Result<(), Error> {
-        for slot in self.active.drain(..) {
+        self.active.scan_all();
+        for slot in self.active.scanned.drain(..) {
             let partition = &mut self.topics.partitions[slot];
             partition.give_up_all(cause, &mut self.ledger);
             partition.is_active = false;
@@ -373,7 +371,7 @@ impl ProducerMachine {
     /// Its counts.
     #[must_use]
     pub fn status(&self) -> Status {
-        let mut active = self.active.iter().map(|slot| &self.topics.partitions[*slot]);
+        let mut active = self.active.slots().map(|slot| &self.topics.partitions[slot]);
         let retrying = active.find_map(|partition| {
             Some(Error::from(ProduceError::Delayed {
                 cause: Box::new(self.mode.obstacle(partition, &self.network)?),
@@ -388,6 +386,7 @@ impl ProducerMachine {
             failed_records: self.ledger.failed_records,
             requests: self.ledger.requests,
             retries: self.ledger.retries,
+            stranded_partitions: self.active.stranded_count(),
             retrying,
         }
     }
@@ -451,8 +450,11 @@ impl ProducerMachine {
             Some(Stage::Abort) if self.fatal().is_none() => Some(ProduceError::Aborted.into()),
             _ => self.fatal().cloned(),
         };
+        if halt.is_some() {
+            self.active.scan_all();
+        }
         let (network, config, ledger) = (&mut self.network, &self.config, &mut self.ledger);
-        self.active.retain(|slot| {
+        self.active.scanned.retain(|slot| {
             let partition = &mut self.topics.partitions[*slot];
             partition.settle(network, config, ledger);
             while let Some(created) = partition.queue.front().map(|first| first.created.unwrap_or(now))
@@ -495,7 +497,7 @@ impl ProducerMachine {
         } else {
             self.config.linger
         };
-        for &slot in &self.active {
+        for &slot in &self.active.scanned {
             let partition = &mut self.topics.partitions[slot];
             let after = |place: usize, wait| partition.queue[place].created.map(|created| created + wait);
             if !partition.has_in_flight() {
@@ -536,10 +538,7 @@ impl ProducerMachine {
                 continue;
             }
             if !self.network.ready(route) {
-                self.awaits_connection = true;
-                if self.network.failure(route).is_some() {
-                    self.network.refresh_metadata();
-                }
+                self.active.await_route(route, &mut self.network);
                 continue;
             }
             let (mut count, mut bytes) = (0, 0);
@@ -577,7 +576,7 @@ impl ProducerMachine {
         if self.fail_transaction() {
             self.settle(now);
         }
-        self.awaits_connection = false;
+        (self.active).strand(&self.topics.partitions, &mut self.network, self.config.delivery_timeout);
         self.find_candidates(now);
         while self.send_candidates() {
             self.find_candidates(now);
@@ -608,11 +607,14 @@ impl Machine for ProducerMachine {
                 });
             }
         }
-        if self.topics.advance(&mut self.network, &self.config) {
-            (self.must_scan, self.ledger.has_news) = (true, true);
+        let has_new_metadata = self.topics.advance(&mut self.network, &self.config);
+        self.ledger.has_news |= has_new_metadata;
+        if has_new_metadata || self.active.has_news(&mut self.network, now) {
+            self.active.scan_all();
+            self.must_scan = true;
         }
         self.note_touched(now);
-        self.must_scan |= self.awaits_connection || self.scan_at.is_some_and(|at| at <= now);
+        self.must_scan |= self.scan_at.is_some_and(|at| at <= now);
         loop {
             if mem::take(&mut self.must_scan) {
                 self.scan(now);
@@ -631,7 +633,9 @@ impl Machine for ProducerMachine {
 
     fn deadline(&self) -> Option<Instant> {
         let retry = self.mode.retry().filter(|_| self.fatal().is_none());
-        earliest(earliest(self.scan_at, self.topics.deadline), retry.and_then(|it| it.at))
+        let retry_at = retry.and_then(|it| it.at);
+        let times = [self.scan_at, self.active.deadline, self.topics.deadline, retry_at];
+        times.into_iter().flatten().min()
     }
 
     fn take_news(&mut self) -> bool {

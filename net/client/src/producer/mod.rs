@@ -10,6 +10,7 @@
 //! `idempotence` and `transaction` talk to the brokers that hand out producer ids.
 //! `descriptions` publishes the layouts of derived types.
 
+mod active;
 mod batch;
 mod config;
 mod delivery;

@@ -389,3 +389,37 @@ fn a_producer_is_held_up_while_a_batch_waits_for_a_response() {
     world.flush().expect("acknowledged");
     assert!(!world.producer.is_held_up());
 }
+
+/// A producer with one record for each of 50 partitions on the first broker, and of 50 on the second, which is down.
+fn with_a_broker_down() -> (World, Vec<Delivery>) {
+    let mut world = World::new(ProducerConfig::new().delivery_timeout(30 * SECOND), Model::new(100), 1);
+    world.unreachable = Some(1);
+    world.cut_all();
+    let sent = Vec::from_iter((0..100).map(|partition| world.send(0, partition)));
+    world.run_for(10 * SECOND);
+    let status = world.producer.status();
+    assert_eq!((status.acknowledged_records, status.stranded_partitions), (50, 50));
+    (world, sent)
+}
+
+#[test]
+fn stranded_records_go_on_when_their_broker_is_back_or_another_one_leads() {
+    let (mut world, _) = with_a_broker_down();
+    world.model.logs[1].leader = 0;
+    world.run_for(5 * SECOND);
+    assert_eq!(world.model.visible(1), [0]);
+    assert_eq!(world.producer.status().stranded_partitions, 49);
+    world.unreachable = None;
+    world.flush().expect("all are acknowledged");
+    assert_eq!(world.producer.status().acknowledged_records, 100);
+}
+
+#[test]
+fn stranded_records_time_out_on_time() {
+    let (mut world, sent) = with_a_broker_down();
+    world.run_for(19 * SECOND);
+    assert!(sent[1].result().is_none());
+    world.run_for(SECOND + Duration::from_millis(1));
+    assert!(matches!(failure(&sent[1]), (false, Error::TimedOut { .. })));
+    assert_eq!(world.producer.status().failed_records, 50);
+}

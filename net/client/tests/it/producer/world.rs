@@ -36,6 +36,8 @@ pub(super) struct World {
     pub(super) is_paused: bool,
     /// Brokers' responses do not arrive.
     pub(super) is_mute: bool,
+    /// This broker refuses new connections.
+    pub(super) unreachable: Option<i32>,
     /// Brokers carry out requests of closed connections.
     pub(super) has_late_requests: bool,
     pub(super) now: Instant,
@@ -60,6 +62,7 @@ impl World {
             script: VecDeque::new(),
             is_paused: false,
             is_mute: false,
+            unreachable: None,
             has_late_requests: true,
             now,
             links: BTreeMap::new(),
@@ -135,6 +138,10 @@ impl World {
                         endpoint: Endpoint::Tcp(address),
                     } => {
                         let port: i32 = address["broker:".len()..].parse().expect("a port");
+                        if self.unreachable == Some(port - 1) {
+                            (self.producer.network()).failed(connection, io::ErrorKind::ConnectionRefused.into());
+                            continue;
+                        }
                         self.links.entry(connection).or_default().broker = port - 1;
                         self.producer.network().connected(connection);
                     }
