@@ -4,10 +4,13 @@
 //! A chunk that is read ahead is *reserved* until its reader has passed it, and other chunks are
 //! evicted first. Without room for a reservation nothing is read ahead. So readers do not evict each
 //! other's unread chunks, however many there are.
+//!
+//! A chunk that its last reader has passed is *spent*, and only a few of those are kept. So the reader of a backlog uses
+//! the same memory again and again: the kernel would take longer to clear new pages than the shard to serve them.
 
 use std::{
     cell::{Cell, RefCell},
-    collections::{BTreeMap, HashMap},
+    collections::{BTreeMap, HashMap, VecDeque},
     ops::{Range, RangeBounds},
     rc::Rc,
     time::Duration,
@@ -27,6 +30,9 @@ pub const CHUNK: u64 = 512 << 10;
 /// Time after which the reservations of a reader that has not returned go to other readers. So at most
 /// one cache of bytes is read ahead in vain in this time.
 const RESERVATION_TIME: Duration = Duration::from_secs(30);
+
+/// Spent chunks that are kept, for a reader that repeats a fetch or begins just after another.
+const SPENT_MAX: usize = 8;
 
 /// A chunk of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Debug)]
@@ -70,6 +76,8 @@ pub struct ReadCache {
     /// Reserved chunks, each with the [uptime](crate::host::Host::uptime) of its last reservation.
     reserved: RefCell<BTreeMap<ChunkKey, Duration>>,
     reserved_max: usize,
+    /// The oldest first.
+    spent: RefCell<VecDeque<ChunkKey>>,
 }
 
 impl ReadCache {
@@ -82,6 +90,7 @@ impl ReadCache {
             reserved: RefCell::default(),
             // A quarter keeps passed chunks for other readers of the same records.
             reserved_max: budget / 4 * 3 / CHUNK as usize,
+            spent: RefCell::default(),
         }
     }
 
@@ -148,6 +157,20 @@ impl ReadCache {
     pub(crate) fn release(&self, passed: Range<ChunkKey>) {
         if !passed.is_empty() {
             self.unreserve(passed);
+        }
+    }
+
+    /// As [`release`](Self::release), for chunks that no other reader is on its way to.
+    pub(crate) fn spend(&self, passed: Range<ChunkKey>) {
+        if passed.is_empty() {
+            return;
+        }
+        let mut reserved = self.reserved.borrow_mut();
+        let mut spent = self.spent.borrow_mut();
+        spent.extend(reserved.extract_if(passed, |_, _| true).map(|(key, _)| key));
+        let excess = spent.len().saturating_sub(SPENT_MAX);
+        for key in spent.drain(..excess).filter(|key| !reserved.contains_key(key)) {
+            self.chunks.borrow_mut().remove(&key);
         }
     }
 

@@ -104,6 +104,32 @@ fn readers_of_the_same_records_share_them() {
 }
 
 #[test]
+fn passed_records_stay_in_the_cache_only_for_a_reader_that_follows() {
+    with_backlog(
+        6,
+        || 16_000,
+        async |host, shard| {
+            let cached_chunks = || shard.memory()[2].used.div_ceil(CHUNK);
+            let read_on = async |offset| {
+                let records = shard.read(key(0), offset, 64 << 10, true).await.expect("read");
+                Some(records.next_offset).filter(|next| *next < records.high_watermark)
+            };
+            let mut follower = Some(Offset(0));
+            for _ in 0..2 {
+                follower = read_on(follower.expect("there is more")).await;
+            }
+            amplification(host, shard, &[0], 64 << 10).await;
+            let for_follower = cached_chunks();
+            for partition in 1..6 {
+                amplification(host, shard, &[partition], 64 << 10).await;
+            }
+            assert!(cached_chunks() < 14, "lone readers have filled the cache");
+            assert!(for_follower >= 3, "{for_follower}");
+        },
+    );
+}
+
+#[test]
 fn a_reader_that_returns_is_read_ahead_for_once_others_have_given_up() {
     with_backlog(
         7,

@@ -588,6 +588,11 @@ impl Partition {
         self.read_positions.borrow().has_any(base, bytes)
     }
 
+    /// Whether another sequential reader has yet to get to this position.
+    pub(super) fn has_reader_behind(&self, position: ReadPosition) -> bool {
+        self.read_positions.borrow().has_any_behind(position)
+    }
+
     /// Remembers where a reader is, unless the log was truncated since that reader began; returns
     /// whether it did.
     pub(super) fn keep_read_position(&self, position: ReadPosition, truncations: u64) -> bool {

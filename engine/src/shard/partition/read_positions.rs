@@ -17,6 +17,8 @@ pub(crate) struct ReadPosition {
     pub position: u64,
     /// Length of the batch's payload, if the reader has seen its header.
     pub payload_len: Option<u32>,
+    /// Its reader has come back at least once, unlike a lookup of a single record.
+    pub is_sequential: bool,
 }
 
 #[derive(Default)]
@@ -39,6 +41,11 @@ impl ReadPositions {
         self.kept
             .iter()
             .any(|kept| kept.base == base && bytes.contains(&kept.position))
+    }
+
+    /// Whether a sequential reader has left off before this position.
+    pub(crate) fn has_any_behind(&self, position: ReadPosition) -> bool {
+        (self.kept.iter()).any(|kept| kept.is_sequential && kept.offset < position.offset)
     }
 
     /// The oldest goes if there are too many.

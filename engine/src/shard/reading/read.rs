@@ -345,6 +345,7 @@ impl<H: Host> Shard<H> {
                     base: following.base,
                     position: BLOCK,
                     payload_len: None,
+                    ..reached
                 };
                 (cursor, window) = (None, Window::default());
                 continue;
@@ -404,10 +405,11 @@ impl<H: Host> Shard<H> {
                 window.expect_batches(position, payload_len, left);
             }
         }
+        reached.is_sequential = known.is_some();
         let is_kept = partition.keep_read_position(reached, truncations);
         if next >= until {
             self.end_read_ahead(partition, began, reached);
-        } else if is_kept && known.is_some() && next > offset {
+        } else if is_kept && reached.is_sequential && next > offset {
             // Only a reader that has returned once is likely to return again.
             self.read_ahead(partition, began, reached);
         }
@@ -439,6 +441,7 @@ impl<H: Host> Shard<H> {
             base: meta.base,
             position,
             payload_len: None,
+            is_sequential: false,
         })
     }
 }

@@ -29,7 +29,12 @@ impl<H: Host> Shard<H> {
     /// it will need next.
     pub(super) fn read_ahead(&self, partition: &Partition, began: ReadPosition, reached: ReadPosition) {
         let (cache, first) = (&self.0.read_cache, chunk_at(partition, reached));
-        cache.release(chunk_at(partition, began)..first);
+        let passed = chunk_at(partition, began)..first;
+        if partition.has_reader_behind(reached) {
+            cache.release(passed);
+        } else {
+            cache.spend(passed);
+        }
         let Some(segment) = partition.segment(reached.base) else {
             return;
         };
