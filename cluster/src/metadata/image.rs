@@ -1,5 +1,7 @@
 //! What the committed records add up to. Nobody edits an image: records make the next one.
 
+mod rule_usage;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::{GenericHashMap, OrdMap, OrdSet, shared_ptr::DefaultSharedPtr};
@@ -16,7 +18,7 @@ use super::{
     mirror::Mirrored,
     record::{ClientListener, ConfigResource, Member, MetadataRecord, PartitionImage, Registration},
     rows::{self, Codec, Row, RowKind},
-    rules::{self, Rule, Rules, SizeDefaults, SizeSettings, Usage},
+    rules::{Rules, SizeSettings, Usage},
     skip::{self, Skip},
     tier::Catalogs,
     unclean,
@@ -171,6 +173,11 @@ impl Image {
         self.names.values().map(|id| &self.by_id[id])
     }
 
+    /// The names of all topics, sorted. It is much cheaper than [`topics`](Self::topics).
+    pub(crate) fn topic_names(&self) -> impl Iterator<Item = &str> {
+        self.names.keys().map(|name| &**name)
+    }
+
     /// The topic whose name is the same as this one in metric names, if there is one.
     #[must_use]
     pub fn topic_folded(&self, name: &str) -> Option<&Arc<TopicImage>> {
@@ -298,30 +305,6 @@ impl Image {
         &self.quotas
     }
 
-    /// The rules for prefixes of topic names.
-    #[must_use]
-    pub fn rules(&self) -> &Rules {
-        &self.rules
-    }
-
-    /// The topics to which a rule for this prefix applies, by name.
-    pub fn ruled_topics(&self, prefix: &str) -> impl Iterator<Item = &Arc<TopicImage>> {
-        let later = self.names.range(Arc::<str>::from(prefix)..);
-        let with_prefix = later.take_while(move |(name, _)| name.starts_with(prefix));
-        (with_prefix.filter(|(name, _)| !rules::is_exempt(name))).map(|(_, id)| &self.by_id[id])
-    }
-
-    /// What one partition of a topic may keep; `None` if that has no bound.
-    #[must_use]
-    pub fn partition_bytes(&self, topic: &str, defaults: SizeDefaults) -> Option<u128> {
-        self.size_settings(topic).partition_bytes(defaults)
-    }
-
-    fn size_settings(&self, topic: &str) -> SizeSettings {
-        let own = self.configs.entries(&ConfigResource::Topic(topic.into()));
-        SizeSettings::of(own.map(|own| &**own))
-    }
-
     /// The topics that belong to mirrors.
     #[must_use]
     pub fn mirrored(&self) -> &Mirrored {
@@ -440,23 +423,6 @@ impl Image {
                     note_all(topic, delta);
                 }
             }
-        }
-    }
-
-    fn set_rule(&mut self, prefix: &str, rule: Rule) {
-        let mut usage = Usage::default();
-        for topic in self.ruled_topics(prefix) {
-            usage.add(self.size_settings(&topic.name), topic.partitions.len());
-        }
-        self.rules.insert(prefix, rule, usage);
-    }
-
-    /// Adds partitions of a topic to the usage of its rules, or subtracts them, with the settings that it has now.
-    fn count_for_rules(&mut self, topic: &Uuid, partitions: usize, count: fn(&mut Usage, SizeSettings, usize)) {
-        if let Some(topic) = self.by_id.get(topic).filter(|_| !self.rules.is_empty()) {
-            let settings = self.size_settings(&topic.name);
-            self.rules
-                .count(&topic.name, |usage| count(usage, settings, partitions));
         }
     }
 

@@ -163,6 +163,7 @@ impl Usage {
         sum.partitions = (sum.partitions.checked_sub(partitions)).expect("the partitions were counted");
         sum.own_bytes -= settings.own_bytes() * partitions as u128;
         if sum.partitions == 0 {
+            debug_assert_eq!(sum.own_bytes, 0, "other bytes were subtracted than added");
             self.by_class.remove(&settings.class());
         }
     }

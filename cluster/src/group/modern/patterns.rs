@@ -90,11 +90,11 @@ impl ResolveJob {
         let pattern = Pattern::new(&self.pattern)
             .inspect_err(|error| tracing::warn!(group = self.group, %error, "a stored pattern matches no topic"))
             .ok();
-        let is_match = |name: &&String| {
+        let is_match = |name: &&str| {
             pattern.as_ref().is_some_and(|pattern| pattern.matches(name)) && (self.may_describe)(&self.image, name)
         };
         Resolved {
-            topics: (self.image.topics().map(|topic| &topic.name).filter(is_match).cloned()).collect(),
+            topics: self.image.topic_names().filter(is_match).map(str::to_owned).collect(),
             version: self.image.version.cast_signed(),
             group: self.group,
             incarnation: self.incarnation,
