@@ -1,5 +1,5 @@
 //! Access control lists, with the rules of Kafka's `StandardAuthorizer`: one matching entry that
-//! denies counts more than any that allow. A topic's own dead letters are read and described with the
+//! denies counts more than any that allow. A topic's own dead letters are read, described and deleted with the
 //! rights to that topic.
 
 use std::{net::IpAddr, sync::Arc};
@@ -361,14 +361,15 @@ impl Acls {
     }
 }
 
-/// The right whose entries decide on an operation. Dead letters are read with the right to their jobs. If their topic's
-/// name hides which right that is, they are read only by those who could grant it to themselves.
+/// The right whose entries decide on an operation. Dead letters are read with the right to their jobs, and deleted with
+/// the right to their source, whose deletion takes them along. If their topic's name hides which right that is, they are
+/// read only by those who could grant it to themselves.
 fn needed_right(operation: Operation, resource: ResourceType, name: &str) -> (Operation, ResourceType, &str) {
-    let is_reading = matches!(
+    let follows_source = matches!(
         operation,
-        Operation::Read | Operation::Describe | Operation::DescribeConfigs
+        Operation::Read | Operation::Describe | Operation::DescribeConfigs | Operation::Delete
     );
-    if resource != ResourceType::Topic || !is_reading {
+    if resource != ResourceType::Topic || !follows_source {
         return (operation, resource, name);
     }
     match letter_topics::origin(name) {

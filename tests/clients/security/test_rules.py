@@ -269,6 +269,21 @@ def test_a_team_sets_up_its_queue_and_gets_copies_of_its_own_jobs_only(team):
     assert team.letters(2) == ["fraud.jobs=ours", "secret="]
 
 
+def test_a_team_trims_the_default_dead_letters_of_its_own_topics_only(team):
+    team.run("topic", "create", "fraud.jobs", "--partitions", 1, "--config", "retention.bytes=1GiB")
+    team.admin("topic", "create", "secret")
+    for topic in ("fraud.jobs", "secret"):
+        team.admin("produce", topic, input="job\n")
+        team.reject_one(client(team.broker, **ADMIN), topic)
+        read = ["consume", f"__dead_letters.{topic}", "-b", team.broker.bootstrap, *team.as_admin]
+        wait("the letter is stored", lambda read=read: completed(*read).stdout == "job\n")
+    team.admin("acl", "add", "--user", "fraud", "--topic", "secret", "--operation", "read")
+    team.run("topic", "trim", "__dead_letters.fraud.jobs", "--before", "end")
+    assert team.run("consume", "__dead_letters.fraud.jobs") == ""
+    assert "Delete" in team.run("topic", "trim", "__dead_letters.secret", "--before", "end", code=1)
+    assert team.run("consume", "__dead_letters.secret") == "job\n"
+
+
 def test_a_team_can_list_no_topic_for_copies_that_it_may_not_read(team):
     def refused(*settings):
         return team.run("config", "set", "group", "fraud.workers", *settings, code=1)
