@@ -86,7 +86,12 @@ impl Client {
 /// The clients of the brokers in the latest metadata, and why some brokers are missing.
 pub(super) fn ask(cluster: &Cluster, query: &ClientsQuery) -> Result<(ClientList, Vec<String>), ClientError> {
     let answers = command_all(cluster, query)?;
-    Ok((ClientList::merge(answers.by_broker.into_values()), answers.silent))
+    let list = ClientList::merge(answers.by_broker.into_values());
+    let mut missing = answers.silent;
+    missing.extend((list.cut_off.iter()).map(|node| {
+        format!("node {node} cannot reach the quorum, and may not know of all nodes: see `millrace cluster status`")
+    }));
+    Ok((list, missing))
 }
 
 fn user_name(principal: &str) -> &str {

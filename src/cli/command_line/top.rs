@@ -103,7 +103,7 @@ impl Sample {
     fn tables(&self) -> [String; 3] {
         let topics = self.topics.iter().map(|TopicRates { topic, rates }| {
             [
-                topic.clone(),
+                topic.to_string(),
                 client::byte_rate(rates.bytes_in),
                 client::byte_rate(rates.bytes_out),
             ]

@@ -254,3 +254,15 @@ def test_a_client_that_changes_its_name_all_the_time_takes_bounded_room_and_is_s
     assert len(names) <= 1003 and max(len(name.encode()) for name in names) == 255
     requests = ("millrace_user_requests_total", ("user", "User:ANONYMOUS"))
     wait("all requests are counted", lambda: samples(port).get(requests, 0) >= 5000)
+
+
+def test_a_node_without_a_quorum_passes_no_list_off_as_whole(make_cluster):
+    cluster = make_cluster()
+    run(cluster, "rule", "set", "fraud.*", "--max-partitions", 10)
+    for node in cluster.nodes[1:]:
+        node.kill()
+    survivor = ["-b", cluster.bootstrap.split(",")[0]]
+    wait("the others are not listed", lambda: "broker " not in completed("client", "list", *survivor).stderr)
+    for command in (["client", "list"], ["top"], ["rule", "list"]):
+        done = completed(*command, *survivor)
+        assert done.returncode == 1 and "quorum" in done.stderr, done

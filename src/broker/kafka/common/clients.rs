@@ -19,7 +19,7 @@ use millrace_net::kafka::errors::ResponseError;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::health::Sight;
+use super::{health::Sight, topics::require_recent};
 use crate::{
     commands::{Arguments, CommandError, json},
     kafka::{
@@ -67,6 +67,8 @@ pub struct ClientList {
     pub left_out: usize,
     /// The viewer may see only the clients of their own user.
     pub is_own_only: bool,
+    /// Those of `nodes` that cannot reach the quorum, and so may not know of all other nodes.
+    pub cut_off: Vec<i32>,
 }
 
 /// Bytes a second, of the last 5 to 10 s.
@@ -90,14 +92,14 @@ impl Rates {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct TopicRates {
-    pub topic: String,
+    pub topic: Arc<str>,
     #[serde(flatten)]
     pub rates: Rates,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PartitionRates {
-    pub topic: String,
+    pub topic: Arc<str>,
     pub partition: u32,
     #[serde(flatten)]
     pub rates: Rates,
@@ -216,6 +218,7 @@ impl ClientList {
                 continue;
             }
             all.nodes.extend(list.nodes);
+            all.cut_off.extend(list.cut_off);
             all.clients.extend(list.clients);
             all.topics.extend(list.topics);
             all.left_out = all.left_out.saturating_add(list.left_out);
@@ -243,7 +246,7 @@ impl ClientList {
                 .then(b.rates.sum().total_cmp(&a.rates.sum()))
                 .then(b.requests_per_s.total_cmp(&a.requests_per_s))
         });
-        let mut topics: BTreeMap<String, Rates> = BTreeMap::new();
+        let mut topics: BTreeMap<Arc<str>, Rates> = BTreeMap::new();
         for TopicRates { topic, rates } in self.topics.drain(..) {
             topics.entry(topic).or_default().add(rates);
         }
@@ -279,7 +282,7 @@ impl<S: Sight> Topics<'_, S> {
             let name = &self.image.topic_by_id(&id)?.name;
             let is_shown = self.wanted.is_none_or(|wanted| wanted == name) && self.sight.sees_topic(name);
             is_shown.then(|| TopicRates {
-                topic: name.clone(),
+                topic: name.as_str().into(),
                 rates: Rates::default(),
             })
         };
@@ -293,6 +296,7 @@ impl ClientsQuery {
         service: &Rc<Service<impl NodePlatform>>,
         peer: &Peer,
     ) -> Result<Bytes, CommandError> {
+        let is_cut_off = require_recent(service).await.is_err();
         // Each answer in progress has a copy of all clients.
         let _turn = service.listing.acquire(1).await;
         let shards = service.router.shards();
@@ -308,7 +312,9 @@ impl ClientsQuery {
                 rules: &clients.authorizer,
                 acls: view.image.acls(),
             };
-            json(&self.select(samples.iter().flatten(), &view, &rights, &access.principal()))
+            let mut list = self.select(samples.iter().flatten(), &view, &rights, &access.principal());
+            list.cut_off.extend(is_cut_off.then_some(view.me.0));
+            json(&list)
         };
         Ok(service.context.host.spawn_blocking(answer).await)
     }
@@ -336,12 +342,23 @@ impl ClientsQuery {
             topics: topics.judged.into_values().flatten().collect(),
             left_out: 0,
             is_own_only,
+            cut_off: Vec::new(),
         };
         list.add_up();
         let limit = self.limit.min(CLIENTS_MAX);
         list.left_out = list.clients.len().saturating_sub(limit);
         list.clients.truncate(limit);
         list.topics.truncate(limit);
+        let is_allowed = |row: &ClientRow| !is_own_only || *row.name.user == *principal;
+        assert!(
+            list.clients.iter().all(is_allowed),
+            "the list has another user's client"
+        );
+        let mut named = list.clients.iter().flat_map(|row| &row.busiest_partitions);
+        debug_assert!(
+            named.all(|busy| sight.sees_topic(&busy.topic)),
+            "the list names a hidden topic"
+        );
         list
     }
 
@@ -378,7 +395,7 @@ impl ClientsQuery {
             topic.rates.add(rates);
             visible.add(rates);
             row.busiest_partitions.push(PartitionRates {
-                topic: topic.topic.clone(),
+                topic: Arc::clone(&topic.topic),
                 partition: partition.key.partition,
                 rates,
             });

@@ -134,12 +134,7 @@ impl Command {
         viewer: Viewer,
     ) -> Result<Vec<RuleReport>, CommandError> {
         let only = match self {
-            Self::List => {
-                // Without a quorum no rule changes, and this node's metadata is the best that there is.
-                let catch_up = |n: Rc<Node<P>>| async move { n.coordinator().controller.catch_up(&n).await };
-                node.router.call(node, 0, catch_up).await?;
-                None
-            }
+            Self::List => None,
             Self::Set { prefix, limits, lifted } => {
                 let only = prefix.clone();
                 let set = move |_: &Node<P>, image: &Image| Ok(vec![rules::set(image, &prefix, limits, &lifted)?]);

@@ -15,11 +15,11 @@ use crate::{
             commands::AdminCommand,
             cores::NodeCores,
             health::{HealthReport, Sight},
-            rules::Viewer,
+            rules::{self, Viewer},
             set_aside::Listing,
             survival,
             tier_status::TierStatus,
-            usage,
+            topics, usage,
         },
         schemas::mailbox::{ApiRequest, MailboxError},
         service::{Peer, Service},
@@ -124,6 +124,12 @@ async fn run<P: NodePlatform>(
         AdminCommand::Cores(query) => json(&NodeCores::of(&service.node, query).await?),
         AdminCommand::ChangeCores(change) => json(&change.run(&service.node).await?),
         AdminCommand::Rules(command) => {
+            if matches!(command, rules::Command::List) {
+                (topics::require_latest(service).await).map_err(|error| CommandError::Refused {
+                    reason: error.to_string(),
+                    is_passing: true,
+                })?;
+            }
             let viewer = Viewer {
                 sees_all_rules: Ask::new(service, peer).sees_cluster(Operation::Describe),
                 may_describe: peer.access.may_describe_topics(&service.clients.authorizer),
