@@ -285,7 +285,7 @@ pub fn check<D: TopicDefaults>(
     if *defaults != defaults_before {
         names.extend(before.topics().map(|topic| topic.name.as_str()).filter(is_ruled));
     }
-    for topic in names.into_iter().filter_map(|name| after.topic(name)) {
+    for topic in names.iter().filter_map(|name| after.topic(name)) {
         // By name, so that a mirror can replace its copy with one of the same shape.
         let earlier = (before.topic(&topic.name)).map(|topic| Shape::of(before, topic, &defaults_before));
         let shape = Shape::of(&after, topic, defaults);
@@ -297,7 +297,25 @@ pub fn check<D: TopicDefaults>(
             }
         }
     }
+    for name in names {
+        assert_no_growth_beyond_limits(before, &after, name, defaults);
+    }
     Ok(())
+}
+
+fn assert_no_growth_beyond_limits(before: &Image, after: &Image, name: &str, defaults: &impl TopicDefaults) {
+    let Some(topic) = after.topic(name) else { return };
+    let has_grown = (before.topic(name)).is_none_or(|earlier| earlier.partitions.len() < topic.partitions.len());
+    for ruled in after.rules().over(name).filter(|_| has_grown) {
+        let prefix = &ruled.prefix;
+        let has_room = |max| ruled.usage.partitions() <= max as usize;
+        assert!(
+            ruled.rule.max_partitions.is_none_or(has_room),
+            "{prefix}* is overfilled"
+        );
+        let broken = breaches(after, topic, ruled.rule, defaults).next();
+        assert_eq!(broken, None, "{name} has grown, and breaks the rule for {prefix}*");
+    }
 }
 
 /// A reassignment that adds replicas can be called off, although that takes them away again.

@@ -41,7 +41,7 @@ const COLUMNS: &[&str] = &[
 ];
 
 #[derive(Serialize)]
-struct Clients {
+struct ClientsPage {
     at_ms: i64,
     unanswered: Vec<Unanswered>,
     warnings: Vec<String>,
@@ -83,7 +83,7 @@ pub(super) async fn list(console: &Rc<Console>, viewer: &Viewer, mut query: Quer
         Some(_) => row.is_consumer,
         None => true,
     };
-    json(&Clients {
+    json(&ClientsPage {
         at_ms: gathered.at_ms,
         unanswered: gathered.gaps(),
         warnings,

@@ -5,9 +5,7 @@
 //! every key there, and on the first [`SAMPLE_RECORDS`] of each other partition. Those are the oldest, so
 //! they show if the topic has gained partitions since.
 //!
-//! Invariants:
-//! - [`Evidence`] only grows, so a search that has come to cover all partitions never covers fewer again.
-//! - [`KeySearch::coverage`] names whatever [`KeySearch::only`] leaves out.
+//! Invariant: [`Evidence`] only grows, so a search that has come to cover all partitions never covers fewer again.
 
 use std::{collections::BTreeSet, fmt, str::FromStr};
 
@@ -139,6 +137,14 @@ pub struct Evidence {
     pub has_decoded_keys: bool,
 }
 
+impl Evidence {
+    fn includes(self, earlier: Self) -> bool {
+        let mut pairs = self.misplaced.into_iter().zip(earlier.misplaced);
+        pairs.all(|(now, before)| before.is_none() || now == before)
+            && self.has_decoded_keys >= earlier.has_decoded_keys
+    }
+}
+
 /// A search in one topic.
 #[derive(Clone, Debug)]
 pub struct KeySearch {
@@ -168,12 +174,14 @@ impl KeySearch {
 
     /// Whether a record has the wanted key. `json` is its decoded key, if it has a schema.
     pub fn examine(&mut self, partition: u32, offset: i64, key: &[u8], json: Option<&[u8]>) -> bool {
+        let earlier = self.evidence;
         for (hash, misplaced) in KeyHash::ALL.into_iter().zip(&mut self.evidence.misplaced) {
             if misplaced.is_none() && (hash.partition(key, self.partition_count)).is_some_and(|own| own != partition) {
                 *misplaced = Some((partition, offset));
             }
         }
         self.evidence.has_decoded_keys |= json.is_some();
+        debug_assert!(self.evidence.includes(earlier), "evidence was lost");
         self.key.is_stored_as(key) || self.key.decoded.iter().any(|text| Some(text.as_bytes()) == json)
     }
 
@@ -185,10 +193,12 @@ impl KeySearch {
 
     /// Takes in what another part of the same search has seen.
     pub fn add_evidence(&mut self, other: Evidence) {
+        let earlier = self.evidence;
         for (own, other) in self.evidence.misplaced.iter_mut().zip(other.misplaced) {
             *own = own.or(other);
         }
         self.evidence.has_decoded_keys |= other.has_decoded_keys;
+        assert!(self.evidence.includes(earlier), "evidence was lost");
     }
 
     /// The partitions to read, by the evidence so far; `None` for all. Ask again after reading them.

@@ -41,7 +41,7 @@ use millrace_engine::{
 };
 
 use self::{
-    activity::{Activity, ClientSample, throttled::Throttled, users::UserTotals},
+    activity::{ClientActivity, ClientSample, throttled::Throttled, users::UserTotals},
     admission::Admission,
     api_stats::ApiStats,
     certificates::Certificates,
@@ -173,7 +173,7 @@ pub struct Service<P: NodePlatform = LinuxQuic> {
     pub in_flight: Cell<usize>,
     /// Requests that were answered.
     pub stats: ApiStats,
-    pub(crate) activity: Activity,
+    pub(crate) activity: ClientActivity,
     /// Decompressors, and memory for them.
     pub unpacking: UnpackingMemory,
     /// Held by whoever recompresses a large batch: another helper thread is left for others.
@@ -255,7 +255,7 @@ impl<P: NodePlatform> Service<P> {
             long_responses: LongResponses::new(unread),
             in_flight: Cell::new(0),
             stats: ApiStats::default(),
-            activity: Activity::new(context.now()),
+            activity: ClientActivity::new(context.now()),
             unpacking: UnpackingMemory::new(&context),
             repacking: Budget::new(1),
             listing: Budget::new(1),

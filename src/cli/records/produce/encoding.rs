@@ -52,7 +52,7 @@ fn schema_id(text: &str) -> Result<SchemaId, &'static str> {
 }
 
 /// What the options say of the keys, or of the values.
-struct Choice<'a> {
+struct WantedEncoding<'a> {
     /// Whether plain text is encoded, too.
     is_asked: bool,
     id: Option<SchemaId>,
@@ -64,14 +64,14 @@ impl EncodeOptions {
         self.encode || self.encode_key
     }
 
-    fn of(&self, part: KeyOrValue) -> Choice<'_> {
+    fn of(&self, part: KeyOrValue) -> WantedEncoding<'_> {
         match part {
-            KeyOrValue::Key => Choice {
+            KeyOrValue::Key => WantedEncoding {
                 is_asked: self.encode_key,
                 id: self.key_schema,
                 type_name: self.key_type.as_deref(),
             },
-            KeyOrValue::Value => Choice {
+            KeyOrValue::Value => WantedEncoding {
                 is_asked: self.encode,
                 id: self.value_schema,
                 type_name: self.value_type.as_deref(),

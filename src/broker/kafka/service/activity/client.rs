@@ -282,6 +282,12 @@ impl ClientRecord {
         }
     }
 
+    /// What no period has taken yet, of a record that is forgotten.
+    pub(super) fn take_rest(&self, now: Instant) -> Counts {
+        assert_eq!(self.state.borrow().connections, 0, "a connection would go on counting");
+        self.end_period(now).counts
+    }
+
     fn prune_partitions(&self, state: &mut State) {
         let period = self.shared.period.get();
         if period - state.partitions_pruned_in < KEPT_PERIODS {

@@ -38,7 +38,7 @@ const DEPARTED_MAX: usize = 1_000;
 const SAMPLED_AT_ONCE: usize = 1_000;
 
 /// The clients of one shard.
-pub struct Activity {
+pub struct ClientActivity {
     records: RefCell<HashMap<Arc<ClientName>, Rc<ClientRecord>>>,
     shared: Rc<Shared>,
     previous_began: Cell<Instant>,
@@ -47,7 +47,7 @@ pub struct Activity {
     pub(super) throttle_lines: LogRateLimiter,
 }
 
-impl Activity {
+impl ClientActivity {
     pub(super) fn new(now: Instant) -> Self {
         Self {
             records: RefCell::default(),
@@ -74,7 +74,7 @@ impl Activity {
     fn forget_departed(&self, periods: u32, users: &UserTotals, now: Instant) {
         let mut records = self.records.borrow_mut();
         let departed = records.extract_if(|_, record| record.periods_away().is_some_and(|away| away >= periods));
-        let rests = departed.map(|(name, record)| (name, record.end_period(now).counts));
+        let rests = departed.map(|(name, record)| (name, record.take_rest(now)));
         users.add(rests, now);
     }
 
