@@ -280,7 +280,7 @@ def test_a_team_trims_the_default_dead_letters_of_its_own_topics_only(team):
     team.admin("acl", "add", "--user", "fraud", "--topic", "secret", "--operation", "read")
     team.run("topic", "trim", "__dead_letters.fraud.jobs", "--before", "end")
     assert team.run("consume", "__dead_letters.fraud.jobs") == ""
-    assert "Delete" in team.run("topic", "trim", "__dead_letters.secret", "--before", "end", code=1)
+    assert "allow Delete on secret," in team.run("topic", "trim", "__dead_letters.secret", "--before", "end", code=1)
     assert team.run("consume", "__dead_letters.secret") == "job\n"
 
 

@@ -160,6 +160,7 @@ impl ClientError {
     pub fn check_about(what: &str, code: i16, text: Option<&ByteString>) -> Result<(), Self> {
         match code {
             0 => Ok(()),
+            _ if text.is_some_and(|text| text.starts_with(&format!("{what} "))) => Self::check(code, text),
             _ => Err(Self::of_code(code, format!("{what}: {}", explain(code, text)))),
         }
     }

@@ -207,12 +207,20 @@ impl Deletions {
 }
 
 /// What a code of DeleteRecords means, whose response has no messages.
-fn cause(code: i16) -> Option<ByteString> {
+fn cause(code: i16, topic: &str) -> Option<ByteString> {
     let cause = match ResponseError::from_code(code)? {
         ResponseError::PolicyViolation => {
             "the topic is a read-only copy of a mirror: trim its source, or run `millrace mirror promote`"
         }
         ResponseError::NotEnoughReplicas => "a mirror has frozen the topic: see `millrace mirror status`",
+        ResponseError::TopicAuthorizationFailed
+            if let Some(source) = letter_topics::origin(topic).filter(|source| *source != topic) =>
+        {
+            let remedy = "see `millrace acl add --help`";
+            return Some(
+                format!("an ACL must allow Delete on {source}, whose dead letters these are: {remedy}").into(),
+            );
+        }
         _ => return denial(code, Operation::Delete),
     };
     Some(cause.into())
@@ -257,7 +265,7 @@ fn delete_records(
             progress.reach(done.len());
             for result in results() {
                 let about = format!("partition {} of topic {topic}", result.partition_index);
-                match ClientError::check_about(&about, result.error_code, cause(result.error_code).as_ref()) {
+                match ClientError::check_about(&about, result.error_code, cause(result.error_code, topic).as_ref()) {
                     Err(error) if is_passing(result.error_code) => failure = Some(error),
                     checked => checked?,
                 }
