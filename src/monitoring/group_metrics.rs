@@ -125,7 +125,7 @@ pub(super) fn add_standings(page: &mut Page, groups: &[Standing]) {
     let labels = |group: &Standing| vec![("group", group.id.to_string())];
     page.gauges(
         "millrace_group_lag_age",
-        "Time since the append of a group's oldest unread record, in any partition in which the group has an offset.",
+        "Time since the append of a group's oldest unread record. Without an offset, only records since its last rebalance count.",
         Some(Unit::Seconds),
         (groups.iter()).filter_map(|group| Some((labels(group), group.age_ms? as f64 / 1_000.0))),
     );

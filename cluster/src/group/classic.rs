@@ -320,7 +320,8 @@ impl Group {
         Some(topics)
     }
 
-    /// The topics of which members have partitions; none for a share group, which does not commit.
+    /// The topics of which members have partitions, or ask for some in a rebalance; none for a share group, which does not
+    /// commit.
     #[must_use]
     pub fn assigned_topics(&self, image: &Image) -> HashSet<Uuid> {
         let mut topics = HashSet::new();
@@ -334,9 +335,18 @@ impl Group {
         } else if self.protocol_type.as_deref() == Some("consumer") {
             for member in self.members.iter() {
                 topics.extend(decode_assignment(&member.assignment, image).unwrap_or_default().keys());
+                if self.state != GroupState::Stable {
+                    topics.extend((self.wanted_topics(member).iter()).filter_map(|name| Some(image.topic(name)?.id)));
+                }
             }
         }
         topics
+    }
+
+    /// What a classic member of a group of consumers subscribes to, before any protocol is chosen.
+    pub(super) fn wanted_topics(&self, member: &GroupMember) -> Vec<String> {
+        let preferred = (member.protocols.iter().next()).filter(|_| self.protocol_type.as_deref() == Some("consumer"));
+        (preferred.and_then(|(_, subscription)| parse_subscription(subscription))).unwrap_or_default()
     }
 
     /// Whether it has an offset in a topic, or members that consume the topic and may commit one.

@@ -12,9 +12,12 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::member::GroupMember;
+use crate::controller::topics::check_name;
 
 /// Events that are kept of one group.
 const EVENTS_MAX: usize = 32;
+/// Topics that are kept of a group's last member.
+const TOPICS_MAX: usize = 16;
 /// Memory of the events of one partition of `__consumer_offsets`: about a thousand. Beyond it, the groups that have
 /// been quiet for longest lose theirs.
 const BYTES_MAX: usize = 256 << 10;
@@ -123,6 +126,8 @@ pub struct Event {
     pub reason: Option<String>,
     /// False also if a rebalance was running already.
     pub begins_rebalance: bool,
+    /// Those of the group's only member, until the history takes them.
+    topics: Vec<String>,
 }
 
 impl Event {
@@ -133,7 +138,16 @@ impl Event {
             client,
             reason: None,
             begins_rebalance,
+            topics: Vec::new(),
         }
+    }
+
+    pub(super) fn with_topics(self, topics: impl IntoIterator<Item = String>) -> Self {
+        let mut topics = Vec::from_iter(topics.into_iter().filter(|name| check_name(name).is_ok()));
+        topics.sort_unstable();
+        topics.truncate(TOPICS_MAX);
+        topics.shrink_to_fit();
+        Self { topics, ..self }
     }
 
     pub(super) fn with_reason(self, reason: Option<&str>) -> Self {
@@ -178,6 +192,8 @@ pub struct GroupHistory {
     pub settled_ms: i64,
     /// Since the first event that the coordinator has had.
     pub rebalances: u64,
+    /// The first few topics of the last member that was alone. A group without members and offsets has no others.
+    pub last_topics: Vec<String>,
 }
 
 /// Rebalances that keep coming.
@@ -243,13 +259,20 @@ impl GroupHistory {
 struct KeptEvents {
     events: VecDeque<(i64, Event)>,
     rebalances: u64,
+    last_topics: Vec<String>,
     /// Its key in [`History::order`].
     number: u64,
 }
 
 impl KeptEvents {
     fn bytes(&self, group: &str) -> usize {
-        2 * size_of::<Self>() + group.len() + self.events.iter().map(|(_, event)| event.bytes()).sum::<usize>()
+        let events: usize = self.events.iter().map(|(_, event)| event.bytes()).sum();
+        let topics: usize = self
+            .last_topics
+            .iter()
+            .map(|name| size_of::<String>() + name.len())
+            .sum();
+        2 * size_of::<Self>() + group.len() + events + topics
     }
 }
 
@@ -271,7 +294,7 @@ impl History {
         self.loaded_ms = now;
     }
 
-    pub(super) fn add(&mut self, group: &str, event: Event, now: i64) {
+    pub(super) fn add(&mut self, group: &str, mut event: Event, now: i64) {
         self.log(group, &event, now);
         let mut kept = self.remove_events(group).unwrap_or_default();
         if kept.events.len() == EVENTS_MAX {
@@ -280,6 +303,9 @@ impl History {
         self.event_count += 1;
         kept.number = self.event_count;
         kept.rebalances += u64::from(event.begins_rebalance);
+        if !event.topics.is_empty() {
+            kept.last_topics = std::mem::take(&mut event.topics);
+        }
         kept.events.push_back((now, event));
         self.bytes += kept.bytes(group);
         let id = Arc::<str>::from(group);
@@ -310,6 +336,7 @@ impl History {
         GroupHistory {
             settled_ms: events.last().map_or(now - self.loaded_ms, |(ago_ms, _)| *ago_ms),
             rebalances: kept.map_or(0, |kept| kept.rebalances),
+            last_topics: kept.map(|kept| kept.last_topics.clone()).unwrap_or_default(),
             events,
         }
     }

@@ -79,6 +79,7 @@ impl AppendTimes {
             used_ms: now_ms,
         };
         self.samples.splice(first..end.max(first), [sample]);
+        assert_in_order(&self.samples[first.saturating_sub(1)..self.samples.len().min(first + 2)]);
     }
 
     /// Notes that there is no record from an offset to the high watermark.
@@ -93,8 +94,26 @@ impl AppendTimes {
             self.samples.truncate(SAMPLES_MAX);
             self.samples.sort_by_key(|sample| sample.from);
             self.samples.shrink_to_fit();
+            assert_in_order(&self.samples);
         }
     }
+}
+
+fn assert_in_order(samples: &[Sample]) {
+    let is_before = |[earlier, later]: &[Sample; 2]| earlier.batch.end <= later.from;
+    assert!(samples.array_windows().all(is_before), "samples overlap: {samples:?}");
+}
+
+/// The offset of a range that is a multiple of the highest power of two. A bisection that tries these tries the same ones
+/// again after the log has grown, and so finds them in the cache.
+#[must_use]
+pub fn roundest(offsets: &Range<i64>) -> i64 {
+    if offsets.start <= 0 || offsets.is_empty() {
+        return offsets.start;
+    }
+    let last = offsets.end - 1;
+    let zeros = ((offsets.start - 1) ^ last).ilog2();
+    last >> zeros << zeros
 }
 
 /// The indexes below `count`: both ends, and then the middles of ever shorter spans. If ascending offsets are looked up
@@ -161,5 +180,13 @@ mod tests {
         let found = [2, 3, 7, 8].map(|offset| times.find(offset, 9, 900));
         assert_eq!(found, [None, Some(at(5)), Some(at(7)), Some(FirstRecord::Absent)]);
         assert_eq!(times.find(8, 10, 900), None);
+    }
+
+    #[test]
+    fn the_roundest_offset_has_the_most_trailing_zeros() {
+        for offsets in (0..70_i64).flat_map(|start| (start + 1..70).map(move |end| start..end)) {
+            let expected = offsets.clone().max_by_key(|offset| offset.trailing_zeros());
+            assert_eq!(Some(roundest(&offsets)), expected, "{offsets:?}");
+        }
     }
 }

@@ -33,6 +33,8 @@ pub enum Question {
     Queue { group: String, key: Key },
     /// The clients whose fetches a quota delays.
     Throttled,
+    /// To a partition's leader: the first record that it has appended in the last `span_ms`.
+    RecordWithin { key: Key, span_ms: i64 },
 }
 
 impl Question {
@@ -40,6 +42,12 @@ impl Question {
     pub fn record(key: PartitionKey, offset: i64) -> Self {
         let key = key.into();
         Self::Record { key, offset }
+    }
+
+    #[must_use]
+    pub fn record_within(key: PartitionKey, span_ms: i64) -> Self {
+        let key = key.into();
+        Self::RecordWithin { key, span_ms }
     }
 
     #[must_use]

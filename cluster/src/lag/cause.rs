@@ -3,7 +3,7 @@
 //! A partition is *late* if its oldest unread record has reached a given age. A group without a late partition is
 //! healthy, unless it has no members or has lost records.
 
-use std::{cmp::Reverse, fmt::Display};
+use std::{cell::LazyCell, cmp::Reverse, fmt::Display};
 
 use serde::{Deserialize, Serialize};
 
@@ -74,15 +74,15 @@ impl Cause {
 /// `None` if the group is healthy in this topic.
 #[must_use]
 pub fn cause(group: &GroupFacts, topic: &TopicFacts, late_ms: i64) -> Option<Cause> {
-    let case = Case { group, topic, late_ms };
-    if let Some(cause) = case.overtaken().or_else(|| case.abandoned()) {
+    let judged = GroupInTopic { group, topic, late_ms };
+    if let Some(cause) = judged.overtaken().or_else(|| judged.abandoned()) {
         return Some(cause);
     }
-    let mut late = Vec::from_iter(topic.partitions.iter().filter(|partition| case.is_late(partition)));
+    let mut late = Vec::from_iter(topic.partitions.iter().filter(|partition| judged.is_late(partition)));
     late.sort_by_key(|partition| Reverse(group.age_ms(partition)));
-    let usual_rate = case.usual_rate(late.len());
-    let causes = late.into_iter().map(|partition| case.of_late(partition, usual_rate));
-    causes.min_by_key(|cause| cause.kind).or_else(|| case.unmeasured())
+    let usual_rate = judged.usual_rate(late.len());
+    let causes = late.into_iter().map(|partition| judged.of_late(partition, usual_rate));
+    causes.min_by_key(|cause| cause.kind).or_else(|| judged.unmeasured())
 }
 
 impl GroupFacts {
@@ -93,6 +93,23 @@ impl GroupFacts {
             Oldest::Found(record) => Some(record.age_ms.saturating_sub(self.delay_ms)).filter(|age_ms| *age_ms >= 0),
             Oldest::Absent | Oldest::Unknown => None,
         }
+    }
+
+    /// Whether a consumer may have begun a partition at its end, so that it does not want the oldest record.
+    #[must_use]
+    pub fn may_have_skipped(&self, partition: &PartitionFacts) -> bool {
+        !self.is_share && partition.position == Position::Unbegun
+    }
+
+    /// The highest age in a topic of the records that the group is known to wait for. While it rebalances again and
+    /// again, it has no beginning, and all records count.
+    pub(super) fn certain_age_ms(&self, topic: &TopicFacts, late_ms: i64) -> Option<i64> {
+        let is_unsettled = LazyCell::new(|| self.history.churn(late_ms).is_some());
+        let age_ms = |partition: &PartitionFacts| match self.may_have_skipped(partition) && !*is_unsettled {
+            true => Some(partition.first_arrival?.age_ms),
+            false => self.age_ms(partition),
+        };
+        topic.partitions.iter().filter_map(age_ms).max()
     }
 }
 
@@ -106,13 +123,13 @@ fn rate_text(rate: f64) -> String {
     format!("{rate:.decimals$} records/s")
 }
 
-struct Case<'a> {
+struct GroupInTopic<'a> {
     group: &'a GroupFacts,
     topic: &'a TopicFacts,
     late_ms: i64,
 }
 
-impl Case<'_> {
+impl GroupInTopic<'_> {
     fn is_late(&self, partition: &PartitionFacts) -> bool {
         (self.group.age_ms(partition)).is_some_and(|age_ms| age_ms >= self.late_ms)
     }
@@ -278,6 +295,16 @@ impl Case<'_> {
                 let obstacle = self.obstacle(partition);
                 CauseKind::Stuck.because(format!(
                     "the group has been stuck at offset {offset} of {name} for {idle}: {obstacle}"
+                ))
+            } else if let Some(first) = partition
+                .first_arrival
+                .filter(|_| self.group.may_have_skipped(partition))
+                && first.age_ms >= self.late_ms
+            {
+                CauseKind::Stuck.because(format!(
+                    "{reader} has committed nothing in {name}, although it has had new records for {}: it hangs, fails \
+                     at its first records, or does not commit",
+                    span(first.age_ms)
                 ))
             } else if partition.position == Position::Unbegun {
                 Cause::unknown(format!(

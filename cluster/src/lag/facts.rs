@@ -7,6 +7,7 @@ use millrace_engine::PartitionKey;
 use uuid::Uuid;
 
 use super::{
+    LATE_MS,
     calls::{AgedRecord, LogFacts, QueueFacts},
     records,
 };
@@ -102,6 +103,9 @@ pub struct PartitionFacts {
     pub owner: Option<usize>,
     pub log: Option<LogFacts>,
     pub oldest: Oldest,
+    /// Without an offset: the first record since the group's members last changed. It is unread even if its consumer has
+    /// begun at the end.
+    pub first_arrival: Option<AgedRecord>,
     /// The time in which producers have appended as many records as the pace has.
     pub arrival_ms: Option<i64>,
     /// The time since they have appended the last of those.
@@ -175,6 +179,10 @@ impl GroupFacts {
         let mut assigned = group.assigned_topics(image);
         let shared = group.modern().into_iter().flat_map(|modern| modern.members());
         assigned.extend(shared.filter(|_| self.is_share).flat_map(|member| member.topic_ids()));
+        // A lone member that fails at its first record leaves neither offsets nor assignments between its attempts.
+        if self.members.is_empty() && !self.is_share && self.history.churn(LATE_MS).is_some() {
+            assigned.extend((self.history.last_topics.iter()).filter_map(|name| Some(image.topic(name)?.id)));
+        }
         let mut topics = BTreeMap::from_iter(self.topics.drain(..).map(|topic| (topic.id, topic)));
         for topic in assigned.iter().filter_map(|id| image.topic_by_id(id)) {
             let facts = (topics.entry(topic.id)).or_insert_with(|| TopicFacts::new(topic, Vec::new()));

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     cause::{Cause, cause},
-    facts::{GroupFacts, PartitionFacts, Position, TopicFacts},
+    facts::{GroupFacts, PartitionFacts, TopicFacts},
 };
 use crate::group::history::shortened;
 
@@ -20,8 +20,8 @@ pub struct TopicVerdict {
     pub unknown_partitions: usize,
     /// Offsets that were deleted before the group had read them.
     pub deleted: i64,
-    /// The highest age in its partitions. Those in which a consumer has no offset do not count: it may have begun at
-    /// their end.
+    /// The highest age in its partitions. Where a consumer has no offset, only records count that came after it: it may
+    /// have begun at the end.
     pub age_ms: Option<i64>,
     pub cause: Option<Cause>,
     /// Only with the details.
@@ -45,7 +45,6 @@ impl TopicVerdict {
     #[must_use]
     pub fn new(group: &GroupFacts, topic: &TopicFacts, late_ms: i64) -> Self {
         let partitions = || topic.partitions.iter();
-        let has_offset = |partition: &&PartitionFacts| group.is_share || partition.position != Position::Unbegun;
         Self {
             topic: topic.name.clone(),
             lag: partitions()
@@ -53,7 +52,7 @@ impl TopicVerdict {
                 .fold(0, i64::saturating_add),
             unknown_partitions: partitions().filter(|partition| partition.lag().is_none()).count(),
             deleted: topic.deleted(),
-            age_ms: partitions().filter(has_offset).filter_map(|p| group.age_ms(p)).max(),
+            age_ms: group.certain_age_ms(topic, late_ms),
             cause: cause(group, topic, late_ms),
             ..Self::default()
         }

@@ -207,7 +207,7 @@ impl ShownMember {
 }
 
 /// A partition that is assigned or has a committed offset.
-#[derive(Serialize)]
+#[derive(Serialize, Default)]
 struct GroupPartition {
     topic: String,
     partition: i32,

@@ -314,6 +314,55 @@ def test_the_broker_says_what_it_does_not_know(team):
     assert team.metric("lag_age_seconds") is None
 
 
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_a_member_without_a_commit_is_late_by_the_records_that_came_after_it(team, protocol):
+    team.create()
+    for _ in range(20):
+        team.write(1)
+    time.sleep(3)
+    member = team.member(protocol, **{"auto.offset.reset": "latest"})
+    wait("it has the partition", lambda: member.poll(0.05) is None and member.assignment())
+    before = time.time()
+    team.write(1)
+    after = time.time()
+    assert " has committed nothing in " in team.cause("stuck", meanwhile=lambda: team.write(1))
+    asked = time.time()
+    age = team.metric("lag_age_seconds")
+    assert asked - after - 0.1 <= age <= time.time() - before + 0.1
+
+
+def test_a_group_that_only_rebalances_keeps_its_lag_age_and_cause(team):
+    team.create(2)
+    team.write(10)
+    time.sleep(2)
+    for _ in range(3):
+        first = team.member(client="flaky")
+        wait("it has both partitions", lambda first=first: partition_counts(first) == [2])
+        first.close()
+    busy = team.member(client="busy")
+    wait("it has both partitions", lambda: partition_counts(busy) == [2])
+    second = team.member()
+    described = wait("a rebalance waits", lambda: second.poll(0.05) or (found := team.describe("2s"))["state"] == "PreparingRebalance" and found)
+    assert [row["lag"] for row in described["partitions"]] == [10, 0]
+    assert described["cause"]["kind"] == "rebalances" and described["age_ms"] >= 2_000
+    assert team.metric("lag_age_seconds") >= 2 and team.metric("total_lag") == 10
+    busy.close()
+
+
+@pytest.mark.parametrize("protocol", PROTOCOLS)
+def test_a_lone_member_that_fails_at_its_first_record_is_late_between_its_attempts(team, protocol):
+    team.create()
+    team.write(10)
+    for _ in range(4):
+        member = team.member(protocol, "failing")
+        wait("it has the partition", lambda member=member: partition_counts(member) == [1])
+        member.close()
+    described = team.describe()
+    assert (described["members"], described["cause"]["kind"]) == ([], "rebalances")
+    assert [row["lag"] for row in described["partitions"]] == [10]
+    assert team.metric("lag_age_seconds") * 1_000 >= described["age_ms"] > 0
+
+
 def test_retention_is_a_problem_before_and_after_it_overtakes_a_group(team):
     # The second segment keeps the first one at 80 % of the limit, but not at all of it.
     team.create(1, "segment.bytes=1MiB", "retention.bytes=800KiB")

@@ -618,7 +618,10 @@ impl Coordinator {
         let Some(member) = group.members.remove(member_id) else {
             return;
         };
-        let event = upset(group, change, Client::of_classic(&member));
+        let mut event = upset(group, change, Client::of_classic(&member));
+        if group.members.is_empty() {
+            event = event.with_topics(group.wanted_topics(&member));
+        }
         self.history.add(id, event.with_reason(reason), now);
         if let Some(instance) = &member.instance_id {
             group.instances.remove(instance);

@@ -262,7 +262,10 @@ impl Coordinator {
         }
         self.modern.jobs.extend(effects.jobs);
         for event in effects.events {
-            self.history.add(id, event, now);
+            let is_alone = modern.members().nth(1).is_none();
+            let topics = is_alone.then(|| modern.subscribed_topics()).flatten();
+            self.history
+                .add(id, event.with_topics(topics.into_iter().flatten()), now);
         }
         if modern.wants_share_work() {
             self.modern.share_work.insert(id.to_owned());

@@ -206,6 +206,7 @@ fn lag_25() {
             Question::share_start("workers of orders", key),
             Question::queue("w", key),
             Question::Throttled,
+            Question::record_within(key, 9_000),
         ],
         patience_ms: 500,
     };

@@ -14,7 +14,7 @@ use millrace_cluster::{
 };
 use serde::Serialize;
 
-use super::Described;
+use super::{Described, GroupPartition, modern::SHARE};
 use crate::{
     admin_command,
     output::{or_dash, table},
@@ -70,15 +70,29 @@ fn ask(cluster: &mut Cluster, group: &str, query: &LagQuery) -> Result<Result<La
 fn merge(summary: GroupSummary, described: &mut Described) -> Lateness {
     let mut verdicts = BTreeMap::new();
     for (topic, partitions) in &summary.partitions {
-        let key = |index: u32| (topic.as_str(), index.cast_signed());
+        let key = |index: u32| (topic.clone(), index.cast_signed());
         verdicts.extend(partitions.iter().map(|verdict| (key(verdict.partition), *verdict)));
     }
     for partition in &mut described.partitions {
-        if let Some(verdict) = verdicts.get(&(partition.topic.as_str(), partition.partition)).copied() {
+        if let Some(verdict) = verdicts.remove(&(partition.topic.clone(), partition.partition)) {
             partition.age_ms = verdict.age_ms;
             // Kafka's API has no lag for a partition that a share group has not begun.
             partition.lag = partition.lag.or(verdict.lag);
         }
+    }
+    // Kafka's API shows no assignments while a classic group rebalances, or between two members of any group.
+    if described.group_type != Some(SHARE) {
+        let unassigned = verdicts
+            .into_iter()
+            .map(|((topic, partition), verdict)| GroupPartition {
+                topic,
+                partition,
+                lag: verdict.lag,
+                age_ms: verdict.age_ms,
+                ..GroupPartition::default()
+            });
+        described.partitions.extend(unassigned);
+        (described.partitions).sort_by(|a, b| a.topic.cmp(&b.topic).then(a.partition.cmp(&b.partition)));
     }
     Lateness {
         age_ms: summary.age_ms,

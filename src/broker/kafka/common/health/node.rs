@@ -7,7 +7,7 @@ use millrace_cluster::{
     access::acl::Operation,
     health::PartitionCounts,
     lag::verdict::RetentionRisk,
-    metadata::{Image, TopicImage},
+    metadata::{Image, SAFE_DEFAULTS_LEVEL, TopicImage},
     sight::Sight,
 };
 use millrace_engine::{PartitionKey, host::Host};
@@ -18,7 +18,7 @@ use crate::{
     commands::{Arguments, CommandError},
     kafka::{
         common::{
-            lag::Survey,
+            lag::{Survey, SurveyError},
             set_aside::{Listed, Listing},
             usage::{self, LimitUsage},
         },
@@ -39,6 +39,18 @@ const COMMAND_PATIENCE: Duration = Duration::from_millis(1_500);
 /// Groups and topics that a report or a list names as at risk from retention.
 pub(super) const RISKS_MAX: usize = 10;
 
+/// Why a node does not know whether retention overtakes its groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "snake_case")]
+pub enum UncheckedReason {
+    #[error("that needs feature level {SAFE_DEFAULTS_LEVEL}. Upgrade all nodes, and run `millrace cluster upgrade`")]
+    OldLevel,
+    /// Also what a later version calls otherwise.
+    #[error("it has too many, or is busy")]
+    #[serde(other)]
+    TooSlow,
+}
+
 /// What one shard knows, before anything is hidden.
 pub struct ShardHealth {
     offline_cause: Option<String>,
@@ -50,8 +62,8 @@ pub struct ShardHealth {
     jobs: Vec<TopicJobs>,
     /// Of the first shard only.
     set_aside: Option<io::Result<Listing>>,
-    /// Only the first shard has any. `None` if the search for them has taken too long.
-    retention_risks: Option<Vec<RetentionRisk>>,
+    /// Only the first shard has any.
+    retention_risks: Result<Vec<RetentionRisk>, UncheckedReason>,
     is_disk_full: bool,
 }
 
@@ -62,12 +74,18 @@ impl ShardHealth {
 
     async fn within(service: Rc<Service<impl NodePlatform>>, patience: Duration) -> Self {
         let context = &service.context;
-        let mut retention_risks = Some(Vec::new());
+        let mut retention_risks = Ok(Vec::new());
         if service.node.is_coordinator() {
-            let found = async { Some(Survey::retention_risks(&service, patience).await) };
+            let found = async {
+                let risks = Survey::retention_risks(&service, patience).await;
+                risks.map_err(|error| match error {
+                    SurveyError::OldLevel => UncheckedReason::OldLevel,
+                    SurveyError::NotCoordinator => UncheckedReason::TooSlow,
+                })
+            };
             let late = async {
                 context.sleep(2 * patience).await;
-                None
+                Err(UncheckedReason::TooSlow)
             };
             retention_risks = future::or(found, late).await;
         }
@@ -154,9 +172,8 @@ pub struct NodeNotices {
     /// The number of further ones, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub more_retention_risks: Option<usize>,
-    /// The search for those has taken too long.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub has_unchecked_groups: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unchecked_groups: Option<UncheckedReason>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_disk_full: bool,
 }
@@ -183,7 +200,7 @@ impl NodeNotices {
             jobs: visible_jobs(shards().flat_map(|shard| &shard.jobs), sight),
             retention_risks: risks.by_ref().take(RISKS_MAX).cloned().collect(),
             more_retention_risks: Some(risks.count()).filter(|count| *count > 0),
-            has_unchecked_groups: shards().any(|shard| shard.retention_risks.is_none()),
+            unchecked_groups: shards().find_map(|shard| shard.retention_risks.as_ref().err().copied()),
             is_disk_full: shards().any(|shard| shard.is_disk_full),
         }
     }

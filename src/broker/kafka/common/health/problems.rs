@@ -4,7 +4,11 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use millrace_cluster::{health::PartitionCounts, lag::verdict::RetentionRisk, metadata::NodeId};
 
-use super::{NodeNotices, OfflineParts, node::RISKS_MAX, saturation::Saturation};
+use super::{
+    NodeNotices, OfflineParts,
+    node::{RISKS_MAX, UncheckedReason},
+    saturation::Saturation,
+};
 use crate::{kafka::common::usage::NearLimit, share::partitions::jobs::TopicJobs};
 
 /// Problems of share groups that a list names.
@@ -55,8 +59,8 @@ pub enum ClusterProblem<'a> {
     Retention { risk: &'a RetentionRisk },
     #[error("retention has deleted unread records, or soon will, in {count} more cases of a group and a topic")]
     MoreRetention { count: usize },
-    #[error("node {node} could not check in time whether retention overtakes its groups: it has too many, or is busy")]
-    UncheckedGroups { node: NodeId },
+    #[error("node {node} could not check whether retention overtakes its groups: {reason}")]
+    UncheckedGroups { node: NodeId, reason: UncheckedReason },
     #[error("{limit}")]
     NearLimit { limit: NearLimit },
 }
@@ -177,7 +181,7 @@ fn of_node<'a>(node: NodeId, offline: &'a OfflineParts, notices: &'a NodeNotices
         None => (notices.upload_problems).map(|count| ClusterProblem::FailingUploads { node, count }),
     });
     all.extend((notices.saturation.as_ref()).map(|saturation| ClusterProblem::Saturated { node, saturation }));
-    all.extend((notices.has_unchecked_groups).then_some(ClusterProblem::UncheckedGroups { node }));
+    all.extend((notices.unchecked_groups).map(|reason| ClusterProblem::UncheckedGroups { node, reason }));
     all
 }
 

@@ -9,7 +9,7 @@ use std::{
 
 use futures_lite::future;
 use millrace_cluster::lag::{
-    append_times::{AppendTimes, FirstRecord, halving_order},
+    append_times::{AppendTimes, FirstRecord, halving_order, roundest},
     calls::{AgedRecord, Question},
 };
 use millrace_engine::{
@@ -38,9 +38,16 @@ pub(super) fn led_slot<P: Platform>(
     (slot.check_leads(epoch).is_ok() && slot.check_end_known().is_ok()).then_some((slot, epoch))
 }
 
+/// Where the search for a record begins.
+enum Start {
+    Offset(Offset),
+    /// At the first append within this time.
+    AgoMs(i64),
+}
+
 struct Wanted {
     key: PartitionKey,
-    offset: i64,
+    start: Start,
     /// That of its question.
     index: usize,
 }
@@ -63,10 +70,12 @@ pub(super) async fn find<P: Platform>(
 ) -> Vec<(usize, Option<AgedRecord>)> {
     let mut wanted = Vec::new();
     for (index, question) in questions.iter().enumerate() {
-        if let Question::Record { key, offset } = *question {
-            let key = key.into();
-            wanted.push(Wanted { key, offset, index });
-        }
+        let (key, start) = match *question {
+            Question::Record { key, offset } => (key.into(), Start::Offset(Offset(offset))),
+            Question::RecordWithin { key, span_ms } => (key.into(), Start::AgoMs(span_ms)),
+            _ => continue,
+        };
+        wanted.push(Wanted { key, start, index });
     }
     if wanted.is_empty() {
         return Vec::new();
@@ -101,7 +110,7 @@ fn cache(slot: &Slot, epoch: LeaderEpoch) -> RefMut<'_, AppendTimes> {
 }
 
 impl<P: Platform> Lookups<P> {
-    /// `wanted` has ascending offsets of one log.
+    /// `wanted` is of one log, with ascending offsets.
     async fn of_log(&self, wanted: &[Wanted]) {
         let context = &self.replication.context;
         let Some((slot, epoch)) = led_slot(&self.replication, wanted[0].key) else {
@@ -109,7 +118,11 @@ impl<P: Platform> Lookups<P> {
         };
         for some in halving_order(wanted.len()).chunks(LOOKED_AT_ONCE) {
             for wanted in some.iter().map(|index| &wanted[*index]) {
-                let record = match self.first_record(&slot, epoch, Offset(wanted.offset)).await {
+                let found = match wanted.start {
+                    Start::Offset(offset) => self.first_record(&slot, epoch, offset).await,
+                    Start::AgoMs(ms) => (self.first_since(&slot, epoch, context.wall_ms().saturating_sub(ms))).await,
+                };
+                let record = match found {
                     Some(FirstRecord::At { offset, appended_ms }) => Some(AgedRecord {
                         offset,
                         age_ms: context.wall_ms().saturating_sub(appended_ms).max(0),
@@ -122,6 +135,25 @@ impl<P: Platform> Lookups<P> {
             context.host.yield_now().await;
         }
         cache(&slot, epoch).trim();
+    }
+
+    /// Bisects the log for the first record that was appended at `since_ms` or later. The last offset is tried first,
+    /// because most of these logs are quiet.
+    async fn first_since(&self, slot: &Slot, epoch: LeaderEpoch, since_ms: i64) -> Option<FirstRecord> {
+        let mut open = slot.log_start().0..slot.partition.status().high_watermark.0;
+        let mut found = FirstRecord::Absent;
+        let mut tried = open.end - 1;
+        while !open.is_empty() {
+            match self.first_record(slot, epoch, Offset(tried)).await? {
+                FirstRecord::At { offset, appended_ms } if appended_ms < since_ms => open.start = offset + 1,
+                later => {
+                    found = later;
+                    open.end = tried;
+                }
+            }
+            tried = roundest(&open);
+        }
+        Some(found)
     }
 
     /// `None` if the log cannot be read, or not in time.

@@ -86,7 +86,7 @@ async fn answer_all<P: NodePlatform>(service: &Rc<Service<P>>, request: &[u8]) -
 fn answer(service: &Service<impl NodePlatform>, question: &Question) -> Option<Answer> {
     match question {
         Question::Log { key } => log_facts(service, (*key).into()).map(Answer::Log),
-        Question::Record { .. } => None,
+        Question::Record { .. } | Question::RecordWithin { .. } => None,
         Question::ShareStart { group, key } => {
             let place = subject(question, &service.context.view().image)?;
             let key = ShareKey::new(group, (*key).into());

@@ -30,7 +30,10 @@ const CALLS_AT_ONCE: usize = 8;
 /// The partition whose leader answers a question.
 pub(super) fn subject(question: &Question, image: &Image) -> Option<PartitionKey> {
     match question {
-        Question::Log { key } | Question::Record { key, .. } | Question::Queue { key, .. } => Some((*key).into()),
+        Question::Log { key }
+        | Question::Record { key, .. }
+        | Question::RecordWithin { key, .. }
+        | Question::Queue { key, .. } => Some((*key).into()),
         Question::ShareStart { group, key } => {
             let topic = image.topic(SHARE_STATE_TOPIC)?;
             Some(topic.key(ShareKey::new(group, (*key).into()).place(topic.partitions.len())))

@@ -78,20 +78,19 @@ impl Survey {
     pub(crate) async fn retention_risks(
         service: &Rc<Service<impl NodePlatform>>,
         patience: Duration,
-    ) -> Vec<RetentionRisk> {
+    ) -> Result<Vec<RetentionRisk>, SurveyError> {
         let survey = Self {
             is_for_retention: true,
             ..Self::new(None, patience)
         };
         let mut risks = Vec::new();
         let mut turn = Turn::new(&service.context.host);
-        // Nodes of the last release cannot be asked.
-        for group in survey.run(service).await.unwrap_or_default() {
+        for group in survey.run(service).await? {
             risks.extend(group.topics.iter().filter_map(|topic| RetentionRisk::of(&group, topic)));
             turn.spend_on(&group).await;
         }
         risks.sort_by_key(|risk| std::cmp::Reverse((risk.deleted, risk.expiring)));
-        risks
+        Ok(risks)
     }
 
     /// # Errors
@@ -105,10 +104,10 @@ impl Survey {
             None => Some(service.node.coordinator().groups.reserve_survey().await),
         };
         let view = service.context.view();
-        if view.image.feature_level < SAFE_DEFAULTS_LEVEL {
+        let mut groups = self.copy(service, &view.image).await?;
+        if view.image.feature_level < SAFE_DEFAULTS_LEVEL && !groups.is_empty() {
             return Err(SurveyError::OldLevel);
         }
-        let mut groups = self.copy(service, &view.image).await?;
         let mut turn = Turn::new(&service.context.host);
 
         let mut round = Round::new(&view.image);
@@ -189,6 +188,9 @@ impl Survey {
             };
             if !self.is_for_retention {
                 round.add(Question::record(key, unread));
+                if group.may_have_skipped(partition) {
+                    round.add(Question::record_within(key, group.history.settled_ms));
+                }
                 for offset in partition.arrival_offsets().into_iter().flatten() {
                     round.add(Question::record(key, offset));
                 }
@@ -244,6 +246,9 @@ fn add_records(group: &mut GroupFacts, answers: &Answers) {
             };
             if let Some(record) = first_from(partition.unread_from()) {
                 partition.oldest = record.map_or(Oldest::Absent, Oldest::Found);
+            }
+            if let Some(Answer::Record(record)) = answers.get(&Question::record_within(key, group.history.settled_ms)) {
+                partition.first_arrival = *record;
             }
             if let Some(offsets) = partition.unread_from().and(partition.arrival_offsets()) {
                 [partition.arrival_ms, partition.quiet_ms] =
