@@ -64,7 +64,7 @@ RUST_ALONE=(
   quic::a_connection_to_a_dead_peer_ends_soon_after_a_long_pause
   a_busy_task_that_yields_holds_up_neither_timers_nor_sockets
   background_tasks_get_a_small_part_of_a_busy_thread
-  produce_requests_allocate_and_read_the_clock_seldom
+  requests_allocate_and_read_the_clock_seldom
 )
 # Client tests that run side by side. One runs up to three brokers and a JVM but waits most of the
 # time, so two cores bear four.

@@ -1,4 +1,4 @@
-//! Counts the allocations and clock reads of Produce requests, in a broker that runs in this process.
+//! Counts the allocations and clock reads of Produce and Fetch requests, in a broker that runs in this process.
 //!
 //! Timers and time slices add to both counts, and the slower the machine, the more of them fall into a request. So
 //! the shard gets a virtual clock, which is so slow that almost none does.
@@ -9,6 +9,7 @@ use std::{
     fs,
     io::Write,
     mem,
+    net::TcpStream,
     path::Path,
     sync::{
         OnceLock,
@@ -19,7 +20,7 @@ use std::{
 };
 
 use millrace_client::requests::wire;
-use millrace_net::kafka::messages::ProduceRequest;
+use millrace_net::kafka::messages::{FetchRequest, ProduceRequest};
 use millrace_records::writer::{BatchWriter, NO_PRODUCER};
 use millrace_settings::Sources;
 
@@ -133,8 +134,29 @@ fn start_broker(dir: &Path) -> &'static str {
     ADDRESS.wait()
 }
 
+/// Of 200 rounds. Timers, and work such as a new segment, add to some of them.
+fn lower_quartile(mut counts: Vec<usize>) -> usize {
+    *counts.select_nth_unstable(50).1
+}
+
+/// The allocations of a Fetch that finds one batch in memory, at `offset` of the topic `t`.
+fn fetch_allocations(stream: &mut TcpStream, offset: i64) -> usize {
+    let request = wire::fetch(&"t".into(), &[(0, offset)], 100).expect("a request");
+    let round = |_| {
+        let mut frame = Vec::new();
+        stream.write_all(&request).expect("it is open");
+        wire::answer(stream, &mut frame).expect("a response");
+        let response = wire::response::<FetchRequest>(frame.into(), wire::FETCH).expect("it decodes");
+        let records = response.responses[0].partitions[0].records.as_ref();
+        assert!(records.is_some_and(|records| records.len() > 1_000));
+        thread::sleep(Duration::from_micros(500));
+        ALLOCATIONS.swap(0, Relaxed)
+    };
+    lower_quartile((0..200).map(round).collect())
+}
+
 #[test]
-fn produce_requests_allocate_and_read_the_clock_seldom() {
+fn requests_allocate_and_read_the_clock_seldom() {
     IS_CLIENT.set(true);
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("hot-path");
     let _ = fs::remove_dir_all(&dir);
@@ -162,8 +184,6 @@ fn produce_requests_allocate_and_read_the_clock_seldom() {
             allocations.push(ALLOCATIONS.swap(0, Relaxed));
             clock_reads.push(CLOCK_READS.swap(0, Relaxed));
         }
-        // Timers, and work such as a new segment, add to some rounds.
-        let lower_quartile = |mut counts: Vec<usize>| *counts.select_nth_unstable(50).1;
         (lower_quartile(allocations), lower_quartile(clock_reads))
     };
     let lone = count(1);
@@ -173,4 +193,7 @@ fn produce_requests_allocate_and_read_the_clock_seldom() {
     assert!((1..=21).contains(&lone.0) && (1..=6).contains(&lone.1), "{lone:?}");
     assert!(allocations <= 32 * 14, "{allocations} allocations");
     assert!(clock_reads <= 6, "{clock_reads} clock reads");
+    let of_fetch = fetch_allocations(&mut stream, offsets.start - 1);
+    println!("allocations of a Fetch: {of_fetch}");
+    assert!((1..=34).contains(&of_fetch), "{of_fetch} allocations");
 }
