@@ -8,7 +8,10 @@ use std::{
 };
 
 use bytestring::ByteString;
-use millrace_client::requests::wire;
+use millrace_client::{
+    Config, Consumer, ConsumerConfig, Producer, ProducerConfig, Transport, consumer::GroupProtocol, producer::Record,
+    requests::wire,
+};
 use millrace_net::kafka::messages::{
     AlterPartitionReassignmentsRequest,
     alter_partition_reassignments::{ReassignablePartition, ReassignableTopic},
@@ -23,7 +26,10 @@ use super::{
 };
 use crate::{
     Outcome,
-    features::{client::create_topics, ms},
+    features::{
+        client::{PATIENCE, create_topics},
+        ms, unique_name,
+    },
     machine::host,
     report::median,
 };
@@ -89,6 +95,66 @@ pub(super) fn add_topics(site: &mut Site, beside: u32) -> Outcome<()> {
     site.start(1, &[])?;
     create_and_wait(site, beside)?;
     site.time(|site| (0..20).try_for_each(|_| create_and_wait(site, 1)))
+}
+
+pub(super) fn follow_patterns(site: &mut Site, beside: u32) -> Outcome<()> {
+    let heartbeats = [
+        "group.consumer.min.heartbeat.interval.ms=500",
+        "group.consumer.heartbeat.interval.ms=500",
+    ];
+    site.start(1, &heartbeats)?;
+    create_and_wait(site, beside)?;
+    let topics = [(); 6].map(|()| site.topic_name());
+    let config = Config::new(&site.address).transport(Transport::Tcp);
+    let subscribe = |_| -> Outcome<Consumer> {
+        let member = ConsumerConfig::new()
+            .group(unique_name())
+            .protocol(GroupProtocol::Consumer);
+        let mut consumer = Consumer::new(&config, member)?;
+        consumer.subscribe_pattern(&topics.join("|"))?;
+        Ok(consumer)
+    };
+    let mut consumers = (0..20).map(subscribe).collect::<Outcome<Vec<_>>>()?;
+    let address = site.address.clone();
+    let mut add_topic = |index: usize| {
+        create_topics(&address, &topics[index..=index], 1)?;
+        eventually(|| {
+            consumers
+                .iter_mut()
+                .try_for_each(|consumer| consumer.try_recv().map(drop))?;
+            let fewest = consumers.iter().map(|consumer| consumer.assignment().len()).min();
+            check("assigned topics", fewest, Some(index + 1))
+        })
+    };
+    add_topic(0)?;
+    site.time(|_| (1..topics.len()).try_for_each(add_topic))
+}
+
+pub(super) fn produce_in_outage(site: &mut Site, stranded: u32) -> Outcome<()> {
+    const LOST_NODE: i32 = 3;
+    start_three(site, &[])?;
+    let topic = site.topic(3 * stranded, 1, &[])?;
+    let described = metadata(&site.address, slice::from_ref(&topic))?.topics;
+    let partitions = described.iter().flat_map(|topic| &topic.partitions);
+    let (lost, served): (Vec<_>, Vec<_>) = partitions.partition(|partition| partition.leader_id == LOST_NODE);
+    let served = served.first().ok_or("one node has all partitions")?.partition_index;
+    let config = Config::new(&site.address).transport(Transport::Tcp);
+    let producer: Producer = Producer::new(&config, ProducerConfig::new().delivery_timeout(2 * PATIENCE))?;
+    let send = |partition| producer.send(Record::new(&topic, "a record").partition(partition));
+    let pass_one = |_| producer.wait(&send(served)?).map(drop);
+    pass_one(0)?;
+    site.brokers()?.kill(LOST_NODE)?;
+    for partition in &lost {
+        send(partition.partition_index)?;
+    }
+    // These wait for a new leader of the quorum, if need be.
+    (0..200).try_for_each(pass_one)?;
+    site.time(|_| Ok((0..2_000).try_for_each(pass_one)?))?;
+    check("stranded partitions", producer.status().stranded_partitions, lost.len())?;
+    // It reports the stranded records.
+    drop(producer.close(Duration::ZERO));
+    site.discard_brokers();
+    Ok(())
 }
 
 pub(super) fn describe_one(site: &mut Site, beside: u32) -> Outcome<()> {

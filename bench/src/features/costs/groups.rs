@@ -1,6 +1,6 @@
 //! Rows of committed offsets.
 
-use std::net::TcpStream;
+use std::{net::TcpStream, time::Instant};
 
 use bytestring::ByteString;
 use millrace_client::requests::wire;
@@ -13,7 +13,11 @@ use super::{
     requests::{check, eventually, write_megabytes},
     site::Site,
 };
-use crate::{Outcome, features::unique_name};
+use crate::{
+    Outcome,
+    features::{ms, unique_name},
+    metrics,
+};
 
 /// Groups without members on a lone broker, which commit offsets of one topic.
 struct Groups {
@@ -110,6 +114,28 @@ pub(super) fn list(site: &mut Site, count: u32) -> Outcome<()> {
             check("groups", listed.len(), count as usize)
         })
     })?;
+    groups.delete()
+}
+
+pub(super) fn console_pages(site: &mut Site, count: u32) -> Outcome<()> {
+    let groups = Groups::new(site, count, 1)?;
+    write_megabytes(&site.address, &groups.topic, 1)?;
+    let console = metrics::address_of_first_node(&site.folder.join("nodes"))?;
+    let show = |page: &str| -> Outcome<()> {
+        let text = ureq::get(format!("http://{console}/console/{page}"))
+            .call()?
+            .body_mut()
+            .read_to_string()?;
+        let page: serde_json::Value = serde_json::from_str(&text)?;
+        check("silent nodes", page["unanswered"].as_array().map_or(0, Vec::len), 0)
+    };
+    let topic = format!("topic?name={}", groups.topic);
+    let group = format!("group?id={}", groups.names[0]);
+    let pages = ["overview", "topics", &topic, "groups", &group, "clients"];
+    site.time(|_| pages.into_iter().try_for_each(show))?;
+    let began = Instant::now();
+    show("overview")?;
+    site.note("wall ms of the overview", ms(began.elapsed()));
     groups.delete()
 }
 

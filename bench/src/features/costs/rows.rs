@@ -234,6 +234,20 @@ pub(super) const ROWS: &[Row] = &[
         run: cluster::add_topics,
     },
     Row {
+        name: "patterns",
+        work: "20 groups follow five new topics by a pattern, beside N",
+        size: 1_000,
+        peer: Peer::Kafka,
+        run: cluster::follow_patterns,
+    },
+    Row {
+        name: "outage",
+        work: "millrace-client writes 2,000 lone records while those of N partitions wait for a killed node",
+        size: 200,
+        peer: Peer::None,
+        run: cluster::produce_in_outage,
+    },
+    Row {
         name: "metadata",
         work: "5,000 requests for the metadata of one topic, beside N",
         size: 300,
@@ -281,6 +295,13 @@ pub(super) const ROWS: &[Row] = &[
         size: 1_000,
         peer: Peer::None,
         run: groups::lags,
+    },
+    Row {
+        name: "console-pages",
+        work: "The console shows the overview, topics, groups, clients, a topic and a group, beside N groups",
+        size: 1_000,
+        peer: Peer::None,
+        run: groups::console_pages,
     },
     Row {
         name: "rebalance",
@@ -341,7 +362,7 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         name: "tls-connections",
-        work: "The same with TLS",
+        work: "N connections with TLS, each with one request",
         size: 100,
         peer: Peer::Kafka,
         run: connections::encrypted,
