@@ -109,7 +109,6 @@ fn passed_records_stay_in_the_cache_only_for_a_reader_that_follows() {
         6,
         || 16_000,
         async |host, shard| {
-            let cached_chunks = || shard.memory()[2].used.div_ceil(CHUNK);
             let read_on = async |offset| {
                 let records = shard.read(key(0), offset, 64 << 10, true).await.expect("read");
                 Some(records.next_offset).filter(|next| *next < records.high_watermark)
@@ -118,13 +117,16 @@ fn passed_records_stay_in_the_cache_only_for_a_reader_that_follows() {
             for _ in 0..2 {
                 follower = read_on(follower.expect("there is more")).await;
             }
-            amplification(host, shard, &[0], 64 << 10).await;
-            let for_follower = cached_chunks();
-            for partition in 1..6 {
+            for partition in 0..6 {
                 amplification(host, shard, &[partition], 64 << 10).await;
             }
-            assert!(cached_chunks() < 14, "lone readers have filled the cache");
-            assert!(for_follower >= 3, "{for_follower}");
+            let before = host.bytes_read();
+            while let Some(offset) = follower {
+                follower = read_on(offset).await;
+            }
+            // The first chunk is never read ahead. Had the lone readers kept theirs, they would have displaced the others.
+            let again = host.bytes_read() - before;
+            assert!(again <= CHUNK, "{again} bytes were read again");
         },
     );
 }
