@@ -274,7 +274,9 @@ def test_every_link_is_a_tool(image, broker):
 
 
 @pytest.mark.parametrize(("line", "code", "remedy"), [
-    ("kafka-topics --list --zookeeper zk:2181", 1, "support --zookeeper. Millrace has no ZooKeeper"),
+    ("kafka-topics --list --zookeeper zk:2181", 1, "support --zookeeper. The brokers keep the metadata"),
+    ("kafka-configs --zookeeper zk:2181 --alter --entity-type users --entity-name a", 1, "MILLRACE_BOOTSTRAP_USER"),
+    ("kafka-topics --list --topic a --topic b", 1, "cannot be used multiple times"),
     ("kafka-topics --list -zookeeper=zk:2181", 1, "use --bootstrap-server"),
     ("kafka-topics --alter --delete-config a", 1, "support --delete-config. Use `kafka-configs"),
     ("kafka-topics --list --lsit", 1, "'--lsit'"),
@@ -284,11 +286,20 @@ def test_every_link_is_a_tool(image, broker):
     ("kafka-console-producer --broker-list :1 --topic t --producer-property transactional.id=a", 1, "transactional.id is not"),
     ("kafka-console-consumer --bootstrap-server :1 --topic t --formatter a.Own", 1, "not a.Own. Use `millrace consume`"),
     ("kafka-cluster unregister --id 1", 1, "support unregister. Use `millrace cluster remove-node`"),
-    ("cub kafka-ready -z zk:2181 1 20", 2, "support -z. Millrace has no ZooKeeper"),
+    ("cub kafka-ready -z zk:2181 1 20", 2, "support -z. The brokers keep the metadata: use `cub kafka-ready -b"),
     ("cub sr-ready registry 8081 20", 2, "nc -z"),
 ])
 def test_what_is_unsupported_is_refused_by_name(image, line, code, remedy):
     assert remedy in image(line, code=code)
+
+
+def test_a_switch_may_be_repeated(image, broker):
+    server = f"--bootstrap-server {broker.bootstrap}"
+    for _ in range(2):
+        image(f"kafka-topics --create --if-not-exists --topic twice --if-not-exists --create {server}")
+    image(f"kafka-console-producer --topic twice {server}", "kept\n")
+    assert image(f"kafka-console-consumer --from-beginning --topic twice --from-beginning --max-messages 1 {server}") == "kept\n"
+    assert "unfenced" in image(f"kafka-cluster list-endpoints --include-fenced-brokers --include-fenced-brokers {server}")
 
 
 CHECKS = [

@@ -20,6 +20,11 @@ use super::{
     tool::{Tool, refused},
 };
 
+/// Setup steps create the first users in ZooKeeper, before any broker runs.
+const USE_BROKER: &str = "The brokers keep the metadata: use --bootstrap-server HOST:PORT with a broker's listener. For \
+                          a first user, give the brokers MILLRACE_BOOTSTRAP_USER=NAME:PASSWORD:SCRAM-SHA-256 (or -512), \
+                          and log in as that user with --command-config FILE";
+
 pub(super) const TOOL: Tool = Tool {
     name: "kafka-configs",
     command: ConfigsTool::command,
@@ -27,6 +32,7 @@ pub(super) const TOOL: Tool = Tool {
         ("--broker-logger", SET_LEVEL),
         ("--client-metrics", NO_METRICS),
         ("--force", "Leave it out: the tool asks nothing"),
+        ("--zookeeper", USE_BROKER),
     ],
     usage_code: 1,
     run,

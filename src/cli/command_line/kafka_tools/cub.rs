@@ -13,7 +13,7 @@ use super::{
     tool::Tool,
 };
 
-const USE_BROKER: &str = "Millrace has no ZooKeeper: use `cub kafka-ready -b HOST:PORT BROKERS SECONDS`";
+const USE_BROKER: &str = "The brokers keep the metadata: use `cub kafka-ready -b HOST:PORT BROKERS SECONDS`";
 const USE_NC: &str = "Wait for the port with `until nc -z HOST PORT; do sleep 1; done`";
 
 pub(super) const TOOL: Tool = Tool {

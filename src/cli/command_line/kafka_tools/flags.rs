@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{
-    Arg, ArgMatches, Command, FromArgMatches,
+    Arg, ArgAction, ArgMatches, Command, FromArgMatches,
     error::{ContextKind, ErrorKind},
 };
 use millrace_client::requests::tell;
@@ -12,7 +12,8 @@ use super::tool::Tool;
 
 /// The id of the words that belong to no flag.
 const STRAY: &str = "stray";
-const USE_BROKER: &str = "Millrace has no ZooKeeper or separate controllers: use --bootstrap-server HOST:PORT";
+const USE_BROKER: &str = "The brokers keep the metadata: use --bootstrap-server HOST:PORT with a broker's listener, and \
+                          --command-config FILE if that asks for a login";
 /// As [`Tool::unsupported`], for all tools.
 const UNSUPPORTED: &[(&str, &str)] = &[("--zookeeper", USE_BROKER), ("--bootstrap-controller", USE_BROKER)];
 
@@ -23,10 +24,12 @@ pub(super) fn parse(tool: &Tool, words: Vec<OsString>) -> Result<ArgMatches, cla
         .bin_name(tool.name)
         .version(concat!(env!("CARGO_PKG_VERSION"), " (Millrace)"))
         .no_binary_name(true)
-        .arg_required_else_help(true);
+        .arg_required_else_help(true)
+        .mut_args(allow_repeated_switch)
+        .mut_subcommands(|subcommand| subcommand.mut_args(allow_repeated_switch));
     let takes_stray_words = !command.has_subcommands();
     if takes_stray_words {
-        command = command.arg(Arg::new(STRAY).num_args(1..).action(clap::ArgAction::Append).hide(true));
+        command = command.arg(Arg::new(STRAY).num_args(1..).action(ArgAction::Append).hide(true));
     }
     let words: Vec<_> = (words.into_iter())
         .map(|word| with_two_dashes(tool, &command, word))
@@ -41,6 +44,15 @@ pub(super) fn parse(tool: &Tool, words: Vec<OsString>) -> Result<ArgMatches, cla
         ));
     }
     Ok(matches)
+}
+
+/// Kafka's tools refuse only a second value.
+fn allow_repeated_switch(arg: Arg) -> Arg {
+    let id = arg.get_id().clone();
+    match arg.get_action() {
+        ArgAction::SetTrue => arg.overrides_with(id),
+        _ => arg,
+    }
 }
 
 /// The options of a tool, from what [`parse`] has accepted for its command.
