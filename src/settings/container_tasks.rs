@@ -43,7 +43,8 @@ pub enum Directory {
     /// The value of `zookeeper.connect`.
     ZooKeeper(String),
     /// The value of `controller.quorum.voters`, and HOST:PORT of the voter with the lowest id. That is `None` if
-    /// the controllers' listener has TLS or logins: a list has neither, so the voters must be brokers.
+    /// the controllers' listener has TLS or logins: a list has neither, so the voters must be brokers. The only
+    /// voter needs no list either.
     Controllers { voters: String, first: Option<String> },
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::{
     choices::SaslMechanism,
-    errors::ConfigError,
+    errors::{ConfigError, Origin},
     kafka_names::{Meaning, elements, meaning, of_listener},
     kerberos,
     listeners::{self, Addresses},
@@ -145,9 +145,13 @@ pub(super) fn check_names<'a>(
             && !known.iter().any(|known| known.eq_ignore_ascii_case(listener))
         {
             let names: Vec<&str> = names.collect();
+            let mut reason = format!("{name}: there is no listener {listener}, only {}", names.join(", "));
+            if matches!(given.origin, Origin::Environment(_)) && known.iter().any(|known| known.contains('_')) {
+                reason += ". In a KAFKA_… variable, write two underscores for each one in a listener's name";
+            }
             return Err(ConfigError::Invalid {
                 origin: given.origin.clone(),
-                reason: format!("{name}: there is no listener {listener}, only {}", names.join(", ")),
+                reason,
             });
         }
     }

@@ -3,10 +3,12 @@
 
 use super::Image;
 use crate::{
+    entries::BrokerSettings,
     errors::ConfigError,
-    kafka_names::elements,
+    kafka_names::{elements, is_loopback},
     listener_settings::{ADVERTISED, LISTENERS},
     sources::{Given, Sources},
+    static_settings::StaticSettings,
 };
 
 /// `NAME://HOST:PORT`
@@ -78,6 +80,18 @@ pub(super) fn derive(image: &mut Image, sources: &mut Sources, host: &str) -> Re
     let cause = bound.or_else(|| OF_A_BROKER.iter().find_map(|name| sources.get(name)));
     let cause = cause.or(image.of_bitnami.as_ref()).cloned();
     advertise_by_parts(image, sources, plain, host, cause.as_ref())
+}
+
+/// Such a broker starts, and passes the health checks in its own container.
+pub(super) fn warn_if_local(settings: &mut StaticSettings) {
+    let is_local =
+        |it: &BrokerSettings| is_loopback(&it.kafka_listen) || it.advertise.as_deref().is_some_and(is_loopback);
+    if settings.listeners().iter().all(|(_, listener)| is_local(listener)) {
+        let reason = "other containers cannot use this broker, since each listener is at a loopback address or \
+                      advertises one. For them, set KAFKA_ADVERTISED_LISTENERS to the service's name, as in \
+                      PLAINTEXT://kafka:9092, and give KAFKA_LISTENERS no host";
+        settings.cautions.push(reason.into());
+    }
 }
 
 fn part<'a>(given: Option<&'a Given>, default: &'a str) -> &'a str {

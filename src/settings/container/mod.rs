@@ -129,7 +129,9 @@ impl Surroundings {
         scripts::check(&image, &mut sources)?;
         image.tasks.topics = scripts::take_topics(&mut image, &mut sources);
         if !image.replaces_kafka {
-            return Ok(sources.finish()?.in_image(ImageUse::Own, image.take_unused()));
+            let mut settings = sources.finish()?.in_image(ImageUse::Own, image.take_unused());
+            addresses::warn_if_local(&mut settings);
+            return Ok(settings);
         }
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         addresses::derive(&mut image, &mut sources, &host)?;
@@ -156,6 +158,7 @@ impl Surroundings {
             );
             return Err(refusal(&given.origin, reason));
         }
+        addresses::warn_if_local(&mut settings);
         volumes::check_no_data_is_left(&image.root, &settings)?;
         if let Some(cluster) = cluster {
             trust::choose(&cluster, password, image.cluster_id, &mut settings)?;

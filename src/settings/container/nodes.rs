@@ -146,7 +146,8 @@ fn of_voters(image: &mut Image, sources: &mut Sources, voters: Given) -> Result<
     if !is_voter && !has_role(sources, "controller") && node_id(sources).is_some() {
         return of_broker(image, sources, voters, has_open_metadata);
     }
-    if elements(&voters.value).count() == 1 {
+    let is_only_voter = elements(&voters.value).count() == 1;
+    if is_only_voter && !may_be_joined(sources, &voters.value) {
         return Ok(None);
     }
     if !is_voter {
@@ -168,10 +169,24 @@ fn of_voters(image: &mut Image, sources: &mut Sources, voters: Given) -> Result<
         listener.host
     };
     let address = format!("{bound}:{}", listener.port);
-    if sources.get(CLUSTER_LISTEN).is_none() {
-        sources.put(voters.origin.clone(), CLUSTER_LISTEN, &address)?;
+    if is_only_voter {
+        // Only its data folder and its protection show whether it runs alone, as with a ZooKeeper.
+        image.tasks.discovery = Some(Discovery {
+            listen: address,
+            address: own_voter(sources, &voters.value).unwrap_or_default().to_owned(),
+            directory: Directory::Controllers {
+                voters: elements(&voters.value).collect(),
+                first: None,
+            },
+            standing: Standing::MayBeAlone,
+            patience: PATIENCE,
+        });
+    } else {
+        if sources.get(CLUSTER_LISTEN).is_none() {
+            sources.put(voters.origin.clone(), CLUSTER_LISTEN, &address)?;
+        }
+        sources.put(voters.origin.clone(), "peers", &voters.value)?;
     }
-    sources.put(voters.origin.clone(), "peers", &voters.value)?;
     sources.remove(VOTERS);
     Ok(Some(KafkaNodes {
         origin: voters.origin,
@@ -179,6 +194,17 @@ fn of_voters(image: &mut Image, sources: &mut Sources, voters: Given) -> Result<
         listener: name,
         is_within_listener,
     }))
+}
+
+/// Whether further brokers could reach the only voter in Kafka. Its settings do not show whether there are any.
+fn may_be_joined(sources: &Sources, voters: &str) -> bool {
+    let hosts = [
+        own_voter(sources, voters).and_then(|address| Some(address.rsplit_once(':')?.0)),
+        listener_in(sources, LISTENERS, controllers_listener(sources)).map(|listener| listener.host_or("any")),
+        listener_in(sources, ADVERTISED, &brokers_listener(sources)).map(|listener| listener.host),
+    ];
+    let is_reachable = |host: &str| !matches!(host, "" | "0.0.0.0" | "[::]" | "[::1]") && !is_loopback(host);
+    sources.get(CLUSTER_LISTEN).is_none() && hosts.into_iter().all(|host| host.is_some_and(is_reachable))
 }
 
 /// A broker that is no voter.
@@ -222,17 +248,17 @@ fn of_zookeeper(image: &mut Image, sources: &mut Sources, host: &str) -> Result<
     let Some(given) = image.explicit(sources, ZOOKEEPER).filter(|_| names_other_host(sources)) else {
         return Ok(None);
     };
-    let is_protected = ["zookeeper.set.acl", "zookeeper.ssl.client.enable"]
+    let protection = ["zookeeper.set.acl", "zookeeper.ssl.client.enable", "zookeeper.protocol"]
         .iter()
-        .any(|name| text_of(sources, name).eq_ignore_ascii_case("true"))
-        || !matches!(text_of(sources, "zookeeper.protocol"), "" | "PLAINTEXT");
-    if is_protected && has_run_alone(image, sources) {
+        .filter_map(|name| sources.get(name))
+        .find(|given| !matches!(given.value.to_ascii_lowercase().as_str(), "" | "false" | "plaintext"));
+    if protection.is_some() && has_run_alone(image, sources) {
         return Ok(None);
-    } else if is_protected {
-        let reason = "it is for one of several nodes, which cannot find each other in a ZooKeeper with TLS or ACLs. For \
-                      a single broker, remove KAFKA_ZOOKEEPER_CONNECT. For several, see \"Three nodes\" in \
+    } else if let Some(protection) = protection {
+        let reason = "this may be one of several nodes, which cannot find each other in a ZooKeeper with TLS or ACLs. \
+                      For a single broker, remove KAFKA_ZOOKEEPER_CONNECT. For several, see \"Three nodes\" in \
                       docs/guides/containers.md";
-        return Err(refusal(&given.origin, reason));
+        return Err(refusal(&protection.origin, reason));
     }
     let standing = standing(image, sources);
     let directory = Directory::ZooKeeper(given.value.clone());

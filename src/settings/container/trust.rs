@@ -7,7 +7,7 @@ use millrace_net::text::Secret;
 use super::{nodes::KafkaNodes, refusal};
 use crate::{
     choices::{AuthorizerClass, SecurityProtocol, SslClientAuth},
-    container_tasks::{DISCOVERED, SharedSecret, Standing},
+    container_tasks::{DISCOVERED, Directory, SharedSecret, Standing},
     entries::BrokerSettings,
     errors::ConfigError,
     sources::ANONYMOUS,
@@ -37,7 +37,8 @@ pub(super) fn choose(
             let has_cluster = settings.broker(|_| None).data_dir.join(DISCOVERED).exists();
             if let Some(discovery) = &mut settings.container_tasks.discovery
                 && discovery.standing == Standing::MayBeAlone
-                && !has_cluster
+                // Few voters are ever joined. One that was waits for the others to confirm its clock, and serves nobody.
+                && (!has_cluster || matches!(discovery.directory, Directory::Controllers { .. }))
             {
                 discovery.standing = Standing::Alone;
                 return Ok(());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use millrace_net::text;
+use millrace_net::{settings::properties, text};
 
 use super::{Image, PROTOCOL, refusal, volumes::has_run_alone};
 use crate::{
@@ -300,6 +300,8 @@ fn follow_one(
         }
         "enable.kraft" | "home" | "kraft.cluster.id" | "kraft.enabled" | "version" => {}
         "allow.auto.create.topics" | "allow.plaintext.listener" | "client.listener.name" => {}
+        // Confluent's image overwrites these with the places of the files that `…_CREDENTIALS` name.
+        _ if name.starts_with("ssl.") && name.ends_with(".credentials.location") => {}
         _ if is_known(name) => return put(image, sources, origin, name, value),
         _ if OF_OTHER_PROGRAMS.iter().any(|prefix| name.starts_with(prefix)) => {}
         _ if name.ends_with("opts") => return follow_java_options(image, sources, origin, value),
@@ -319,6 +321,8 @@ fn follow_one(
     Ok(())
 }
 
+/// Sets a value that Kafka's images would copy into their settings.
+///
 /// Fails if another variable gives the setting another value, or if Bitnami's image would protect the broker otherwise.
 pub(super) fn put(
     image: &Image,
@@ -329,7 +333,8 @@ pub(super) fn put(
 ) -> Result<(), ConfigError> {
     let before = sources.get(name).filter(|given| !image.is_default(given)).cloned();
     let names_protocols = name == ADVERTISED && image.explicit(sources, LISTENERS).is_none();
-    sources.put(origin.clone(), name, value)?;
+    let value = as_property(sources, origin, value)?;
+    sources.put(origin.clone(), name, &value)?;
     if before.as_ref().map(|given| &given.value) == sources.get(name).map(|given| &given.value) {
         return Ok(());
     }
@@ -347,6 +352,31 @@ pub(super) fn put(
         }
         _ => Ok(()),
     }
+}
+
+/// Kafka's images copy a value into a file of properties, where a backslash continues a line or begins an escape. A line
+/// that ends without one would end the value there, and is kept here.
+fn as_property(sources: &mut Sources, origin: &Origin, value: &str) -> Result<String, ConfigError> {
+    if !value.contains('\\') {
+        return Ok(value.to_owned());
+    }
+    let mut text = String::from("value=");
+    for line in value.lines() {
+        let backslashes = line.len() - line.trim_end_matches('\\').len();
+        text += line;
+        text += if backslashes % 2 == 1 { "\n" } else { "\\n" };
+    }
+    // A password or a pattern may have been meant as it stands.
+    if value
+        .split('\\')
+        .skip(1)
+        .any(|after| !after.starts_with(char::is_whitespace))
+    {
+        let reason = "as in Kafka's images, a backslash begins an escape: double each one that belongs to the value";
+        sources.cautions.push(format!("{origin}: {reason}"));
+    }
+    let lines = properties::read(&text).map_err(|error| refusal(origin, error.to_string()))?;
+    Ok(lines.iter().map(|line| line.value.trim()).collect())
 }
 
 /// Kafka's brokers ignore `security.protocol`. Whoever has set it may believe that it protects them.

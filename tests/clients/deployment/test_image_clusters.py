@@ -145,7 +145,7 @@ def test_no_second_cluster_is_founded_beside_zookeepers_own(nodes, image):
         assert "does not answer in time" in image.refusal(replicated)
     with_logins = {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"}
     assert "need certificates" in image.refusal(replicated | with_logins)
-    assert "one of several nodes" in image.refusal(replicated | {"ZOOKEEPER_SET_ACL": "true"})
+    assert "KAFKA_ZOOKEEPER_SET_ACL: this may be one of several nodes" in image.refusal(replicated | {"ZOOKEEPER_SET_ACL": "true"})
 
 
 def test_the_only_broker_keeps_its_records_when_zookeeper_is_removed_from_its_file(nodes):
@@ -399,6 +399,75 @@ def test_a_broker_joins_voters_that_are_brokers(nodes):
     assert nodes.founders() == 1
 
 
+ONE_VOTER = f"1@{HOSTS[1]}:9093"
+ACLS = {"AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer", "ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true"}
+
+
+def only_voter(**more):
+    return of_voters(1, CONTROLLER_QUORUM_VOTERS=ONE_VOTER, **more)
+
+
+def open_udp_ports():
+    return subprocess.run(["ss", "--no-header", "--udp", "--all"], capture_output=True, text=True, check=True).stdout
+
+
+def test_brokers_join_the_only_voter_and_keep_it_from_founding_again(nodes, image):
+    variables = {2: broker_only(2, ONE_VOTER), 1: only_voter()}
+    for is_new in (True, False):
+        nodes.kill(*nodes.running)
+        for number, own in variables.items():
+            nodes.launch(number, own)
+        nodes.wait_ready(1, 2)
+        if is_new:
+            write(2, 2)
+    assert millrace("consume", "t", at(1)) == "kept\n"
+    nodes.kill(1, 2)
+    # Without its port, it must not serve what the other broker may have changed.
+    nodes.launch(1, only_voter(**ACLS))
+    nodes.wait_log(1, "Start the other nodes")
+    nodes.kill(1)
+    shutil.rmtree(image.root / "data/1")
+    nodes.launch(2, variables[2])
+    nodes.wait_log(2, "WARN")
+    assert "the data folder is empty" in nodes.refusal(1, variables[1]) and nodes.founders() == 1
+
+
+def test_the_only_voter_closes_its_port_when_its_file_gains_protection(nodes):
+    nodes.launch(1, only_voter())
+    nodes.wait_ready(1)
+    write(1, 1)
+    for more in (ACLS, {}):
+        nodes.stop(1)
+        nodes.launch(1, only_voter(**more))
+        nodes.wait_ready(1)
+        assert millrace("consume", "t", at(1)) == "kept\n"
+        assert (":9093" in open_udp_ports()) != bool(more)
+        assert ("the nodes would need certificates" in nodes.logs[1].read_text()) == bool(more)
+
+
+@pytest.mark.parametrize("more", [
+    {"ADVERTISED_LISTENERS": "PLAINTEXT://localhost:9092"},
+    {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"},
+    {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL"},
+], ids=["loopback", "logins", "protected-controller"])
+def test_the_only_voter_opens_no_port_where_kafka_would_admit_no_stranger(nodes, more):
+    nodes.launch(1, only_voter(**more))
+    nodes.wait_ready(1)
+    assert open_udp_ports() == ""
+
+
+def test_a_voter_that_has_run_alone_stays_alone_and_both_sides_say_why(nodes):
+    nodes.launch(1, only_voter(ADVERTISED_LISTENERS="PLAINTEXT://localhost:9092"))
+    nodes.wait_ready(1)
+    nodes.stop(1)
+    nodes.launch(1, only_voter())
+    nodes.launch(2, broker_only(2, ONE_VOTER))
+    nodes.wait_ready(1)
+    nodes.wait_log(1, "its data folder has run alone")
+    nodes.wait_log(2, "admits no other if its volume has run alone")
+    assert open_udp_ports() == ""
+
+
 def check_secret(nodes, variables, with_other_secret):
     """Node 2 is refused with another secret, and without any. Then it gets the right one."""
     nodes.launch(1, variables(1))
@@ -460,14 +529,13 @@ def test_nodes_trust_the_common_ca_of_their_password_only_until_the_upgrade_is_c
 
 
 def test_acls_that_can_close_the_cluster_to_clients_admit_no_anonymous_node(nodes, image):
-    acls = {"AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer", "ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true"}
-    assert "need certificates" in image.refusal(of_voters(1) | acls)
+    assert "need certificates" in image.refusal(of_voters(1) | ACLS)
     with stand_in(ZOOKEEPER):
         nodes.launch(1, with_zookeeper(1))
         nodes.wait_ready(1)
         nodes.stop(1)
         # A member of a cluster must not go on alone instead.
-        assert "need certificates" in image.refusal(with_zookeeper(1) | acls | {"LOG_DIRS": image.root / "data/1"})
+        assert "need certificates" in image.refusal(with_zookeeper(1) | ACLS | {"LOG_DIRS": image.root / "data/1"})
 
 
 def test_nodes_with_tls_know_each_other_by_their_common_key_store(nodes, image):

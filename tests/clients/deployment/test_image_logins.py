@@ -49,6 +49,29 @@ def test_the_users_of_a_setting_belong_to_its_listener_and_leave_with_it(image):
     refuses(image, "bo", "b")
 
 
+@pytest.mark.parametrize("end", [" \\\n  ", " \\\r\n  ", " \\ ", "\n  "], ids=["continued", "crlf", "folded", "no-backslash"])
+def test_a_setting_may_have_several_lines(image, end):
+    jaas = end.join([PLAIN, 'user_ann="a"\nuser_bo="b"', 'user_cy="c";\n'])
+    image.start(TWO_LISTENERS | {"LISTENER_NAME_OUTER_PLAIN_SASL_JAAS_CONFIG": jaas})
+    for user in ("ann", "bo", "cy"):
+        admits(image, user, user[0])
+    assert "backslash" not in image.stop()
+
+
+def test_only_kafkas_variables_have_the_escapes_of_properties(image):
+    image.start(TWO_LISTENERS | {
+        "LISTENER_NAME_OUTER_PLAIN_SASL_JAAS_CONFIG": PLAIN + r' user_ann=\"hid\\\\den\" user_bo="\u0062";',
+        "MILLRACE_LISTENER_NAME_INNER_PLAIN_SASL_JAAS_CONFIG": PLAIN + r' user_ann="hid\\den";',
+    })
+    # JAAS has escapes of its own, and the client's file has those of properties. The password has one backslash.
+    for port in (9092, 9093):
+        admits(image, "ann", r"hid\\den", port=port)
+    admits(image, "bo", "b")
+    log = image.stop()
+    assert re.findall(r"WARN .* (\w+): as in Kafka's images, a backslash", log) == ["KAFKA_LISTENER_NAME_OUTER_PLAIN_SASL_JAAS_CONFIG"]
+    assert "hid\\" not in log
+
+
 def test_a_file_gives_each_listener_its_section_and_acls_see_the_names(image):
     image.write("etc/kafka/jaas.conf", "\ufeff" + "\r\n".join([
         f'KafkaServer {{ {PLAIN} user_ann="a" user_bo="b" /* user_old="o" */;', f'{SCRAM} user_cy="c"; }};',

@@ -68,6 +68,7 @@ def test_a_key_store_and_its_password_come_from_the_folder_of_secrets(image, pre
         f"{prefix}ADVERTISED_LISTENERS": "ssl://localhost:9092",
         "SSL_KEYSTORE_FILENAME": "broker.p12",
         "SSL_KEYSTORE_CREDENTIALS": "password",
+        "SSL_KEYSTORE_CREDENTIALS_LOCATION": "/elsewhere",
         "SSL_TRUSTSTORE_FILENAME": "millrace-clients/ca.pem",
     })
     client = image.write("client.properties", f"security.protocol=SSL\nssl.ca.location={secrets}/millrace-clients/ca.pem\n")
@@ -95,6 +96,9 @@ def test_a_key_store_and_its_password_come_from_the_folder_of_secrets(image, pre
     ({"CONTROLLER_QUORUM_VOTERS_COMMAND": "echo 1@a:9093,2@b:9093"}, "set KAFKA_CONTROLLER_QUORUM_VOTERS"),
     ({"ADVERTISED_LISTENERS": "PLAINTEXT://_{HOSTNAME_COMMAND}:9092"}, "no command is run"),
     ({"ADVERTISED_LISTENERS": '"PLAINTEXT://localhost:9092"'}, "the quotes are part of its value"),
+    ({"SSL_KEY_PASSWORD": r"hidden\user"}, "KAFKA_SSL_KEY_PASSWORD: line 1: \\u must be"),
+    (APACHE | {"LISTENER_NAME_PLAINTEXT_X_SSL_CLIENT_AUTH": "none"}, "there is no such setting"),
+    ({"LISTENERS": "SASL_PLAINTEXT://:9092", "LISTENER_NAME_SASL_PLAINTEXT_SSL_CLIENT_AUTH": "none"}, "two underscores"),
     ({"GROUP_SHARE_DELIVERY_DELAY_MS": "15m"}, "millrace config set group"),
     ({"MILLRACE_SECURITY_PROTOCOL": ""}, "MILLRACE_SECURITY_PROTOCOL"),
     (APACHE | {"CONTROLLER_QUORUM_BOOTSTRAP_SERVERS": "broker:39093"}, "one of several nodes"),
@@ -188,6 +192,17 @@ def test_the_address_without_advertised_listeners(image, variables, told):
     assert image.start(variables).endswith(f" {told}\n")
     is_implied = told != "localhost:9092" and "ADVERTISED_HOST_NAME" not in variables
     assert ("set KAFKA_ADVERTISED_HOST_NAME=localhost" in image.stop()) == is_implied
+
+
+@pytest.mark.parametrize(("variables", "is_local"), [
+    ({"HEAP_OPTS": "-Xmx1G"}, True),
+    ({"ADVERTISED_LISTENERS": "PLAINTEXT://127.0.0.1:9092"}, True),
+    ({"LISTENERS": "PLAINTEXT://localhost:9092", "ADVERTISED_LISTENERS": "PLAINTEXT://queue:9092"}, True),
+    (CONFLUENT | {"ZOOKEEPER_CONNECT": ""}, False),
+])
+def test_a_broker_that_no_other_container_can_use_says_so(image, variables, is_local):
+    image.start(variables)
+    assert ("other containers cannot use this broker" in image.stop()) == is_local
 
 
 @pytest.mark.parametrize("place", ["own", "volume", "named"])

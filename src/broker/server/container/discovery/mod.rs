@@ -93,10 +93,19 @@ pub(in crate::server) fn find_peers(
             write_mark(&own.address)?;
         }
         peers.push(own.peer());
+        // The only voter has found itself.
+        peers.dedup();
         settings.set_host_default("peers", &peers.join(","));
         settings.set_host_default("cluster.listen", &discovery.listen);
     } else {
-        tracing::warn!("zookeeper.connect joins this broker with no other: it runs alone");
+        let cause = match is_alone {
+            true => "the nodes would need certificates, or addresses other than loopback",
+            false => "its data folder has run alone",
+        };
+        tracing::warn!(
+            "no other broker can join this one, because {cause}: it runs alone. For a cluster, see \"Three nodes\" in \
+             docs/guides/containers.md"
+        );
         own.state = JoinState::Alone;
         own.cluster = Some(identity.cluster_id.clone());
     }
@@ -252,7 +261,10 @@ fn poll(discovery: &Discovery, mut own: RosterLine) -> io::Result<Vec<String>> {
 fn way_to_run_alone(directory: &Directory) -> &'static str {
     match directory {
         Directory::ZooKeeper(_) => "For a single broker, remove KAFKA_ZOOKEEPER_CONNECT",
-        Directory::Controllers { .. } => "A single voter that is also a broker runs alone",
+        Directory::Controllers { .. } => {
+            "A single voter that is also a broker admits no other if its volume has run alone, if it has loopback \
+             addresses, or if the nodes need certificates"
+        }
     }
 }
 
