@@ -15,6 +15,8 @@ pub const DISCOVERED: &str = "discovered";
 #[derive(Clone, Default, Debug)]
 pub struct ContainerTasks {
     pub users: ScramUsers,
+    /// At most one, whom a new cluster stores if nothing else names a user.
+    pub first_user: ScramUsers,
     /// Each start creates those that are missing.
     pub topics: Vec<NewTopic>,
     /// How a broker finds the others, if its settings do not name them.

@@ -54,10 +54,19 @@ pub(super) fn check_guard(image: &Image) -> Result<(), ConfigError> {
 }
 
 /// What makes the user of the environment, or only the secret for decoys if the image's variables name users.
+/// Without either, it makes the user as whom Kafka's brokers would log in.
 pub(super) fn all(settings: &StaticSettings) -> Result<Vec<MetadataRecord>, ConfigError> {
     let mut records = from_environment()?;
     if records.is_empty() && !settings.container_tasks.users.is_empty() {
         records.push(decoy_secret());
+    }
+    if records.is_empty()
+        && let Some(user) = settings.container_tasks.first_user.iter().next()
+    {
+        records = vec![
+            decoy_secret(),
+            credential(&user.name, user.password.expose(), user.mechanism),
+        ];
     }
     Ok(records)
 }

@@ -52,7 +52,25 @@ pub(super) fn follow(image: &mut Image, sources: &mut Sources) -> Result<Option<
     }
     let setting = sources.jaas(&of_brokers, text_of(sources, BROKERS_MECHANISM));
     let modules = setting.and_then(|given| jaas::read(&given.value).ok());
-    Ok(own_password(&modules.unwrap_or_default()).or(password))
+    let modules = modules.unwrap_or_default();
+    if listeners.iter().any(|listener| listener.name == of_brokers) {
+        let section = file.as_ref().map_or(&[][..], |file| file.section(&of_brokers));
+        imply_first_user(image, sources, if modules.is_empty() { section } else { &modules });
+    }
+    Ok(own_password(&modules).or(password))
+}
+
+/// Kafka's brokers log in to each other with SCRAM only after a setup step has stored their user, in ZooKeeper or with
+/// `kafka-storage`. Neither works here, but JAAS has the same name and password.
+fn imply_first_user(image: &mut Image, sources: &Sources, modules: &[LoginModule]) {
+    let named = text_of(sources, BROKERS_MECHANISM);
+    if let Some(mechanism) = ScramMechanism::ALL.into_iter().find(|it| it.name() == named)
+        && let Some(name) = modules.iter().find_map(|module| module.option("username"))
+        && let Some(password) = own_password(modules)
+        && !name.is_empty()
+    {
+        image.tasks.first_user.add(name, &password, mechanism);
+    }
 }
 
 /// The name of the listener at which Kafka's brokers would reach each other.

@@ -89,6 +89,23 @@ def test_a_file_gives_each_listener_its_section_and_acls_see_the_names(image):
         refuses(image, user, user[0])
 
 
+@pytest.mark.parametrize("place", [JAAS_FILE, {"LISTENER_NAME_INNER_SCRAM___SHA___512_SASL_JAAS_CONFIG": f'{SCRAM} username="node" password="n";'}])
+def test_a_new_cluster_stores_the_scram_user_of_kafkas_brokers(image, place):
+    image.write("etc/kafka/jaas.conf", f'KafkaServer {{ {SCRAM} username="node" password="n"; }};')
+    image.start(TWO_LISTENERS | place | {"SASL_MECHANISM_INTER_BROKER_PROTOCOL": "SCRAM-SHA-512"})
+    admits(image, "node", "n", "SCRAM-SHA-512")
+    refuses(image, "node", "other", "SCRAM-SHA-512")
+
+
+def test_the_scram_user_of_kafkas_brokers_is_not_added_beside_other_users(image):
+    image.write("etc/kafka/jaas.conf", f'KafkaServer {{ {SCRAM} username="node" password="n"; }};')
+    for more in (STORED_USER, {}):
+        image.start(TWO_LISTENERS | JAAS_FILE | {"SASL_MECHANISM_INTER_BROKER_PROTOCOL": "SCRAM-SHA-256"} | more)
+        admits(image, "app", "p", "SCRAM-SHA-256")
+        refuses(image, "node", "n", "SCRAM-SHA-256")
+        image.stop()
+
+
 def test_bitnamis_users_log_in_with_each_mechanism_and_its_default_user_does_not(image):
     image.write("run/secrets/passwords", "a,b\n")
     image.start({f"CFG_{name}": value for name, value in TWO_LISTENERS.items()} | {

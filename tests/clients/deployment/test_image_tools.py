@@ -279,6 +279,7 @@ def test_every_link_is_a_tool(image, broker):
     ("kafka-topics --list --topic a --topic b", 1, "cannot be used multiple times"),
     ("kafka-topics --list -zookeeper=zk:2181", 1, "use --bootstrap-server"),
     ("kafka-topics --alter --delete-config a", 1, "support --delete-config. Use `kafka-configs"),
+    ("kafka-storage format --add-scram SCRAM-SHA-256=[name=a,password=b]", 1, "MILLRACE_BOOTSTRAP_USER"),
     ("kafka-topics --list --lsit", 1, "'--lsit'"),
     ("kafka-configs --describe --entity-type broker-loggers", 1, "logging.level"),
     ("kafka-configs --alter --entity-type brokers --entity-name '' --add-config log.retention.ms=1", 1, "'--entity-name"),

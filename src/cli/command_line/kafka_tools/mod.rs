@@ -56,6 +56,11 @@ pub fn run_by_name() -> Option<ExitCode> {
     let name = name.strip_suffix(".sh").unwrap_or(name);
     if let Some((_, replacement)) = REPLACED.iter().find(|(replaced, _)| *replaced == name) {
         tell(format_args!("{name}: Millrace lacks this tool: use `{replacement}`"));
+        if words.any(|word| word.to_string_lossy().starts_with("--add-scram")) {
+            tell(format_args!(
+                "{name}: name the first user in MILLRACE_BOOTSTRAP_USER=NAME:PASSWORD:MECHANISM"
+            ));
+        }
         return Some(ExitCode::FAILURE);
     }
     let tool = TOOLS.iter().find(|tool| tool.name == name)?;
