@@ -300,6 +300,8 @@ fn follow_one(
         }
         "enable.kraft" | "home" | "kraft.cluster.id" | "kraft.enabled" | "version" => {}
         "allow.auto.create.topics" | "allow.plaintext.listener" | "client.listener.name" => {}
+        // A setting of clients. The broker's own says which logins it offers.
+        "sasl.mechanism" => {}
         // Confluent's image overwrites these with the places of the files that `…_CREDENTIALS` name.
         _ if name.starts_with("ssl.") && name.ends_with(".credentials.location") => {}
         _ if is_known(name) => return put(image, sources, origin, name, value),

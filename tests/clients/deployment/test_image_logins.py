@@ -239,6 +239,7 @@ def test_no_variable_changes_what_protects_the_broker_of_bitnamis_file(image):
 def test_what_kafka_ignores_beside_its_logins_does_not_stop_the_start(image):
     image.start(TWO_LISTENERS | {
         "SECURITY_PROTOCOL": "SASL_PLAINTEXT", "SSL_KEY_CREDENTIALS": "missing", "CONFLUENT_TELEMETRY_API_KEY": "hidden",
+        "SASL_MECHANISM": "PLAIN",
     })
     log = image.stop()
-    assert "No listener has TLS" in log and "KAFKA_SECURITY_PROTOCOL" in log and "hidden" not in log
+    assert "No listener has TLS" in log and "KAFKA_SECURITY_PROTOCOL" in log and "KAFKA_SASL_MECHANISM" in log and "hidden" not in log
