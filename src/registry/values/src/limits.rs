@@ -1,8 +1,14 @@
 //! What a schema and a value may take. The caller limits the size of the JSON, and with it the time
 //! that a value takes.
 
-/// Bytes of all responses of the registry for one schema and its references.
+/// Bytes of the texts of one schema and its references.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
+/// Bytes of all responses of the registry for them. Escapes can double a text, and metadata comes on top.
+pub(crate) const RESPONSES_BYTES_MAX: usize = 4 * SCHEMA_BYTES_MAX;
+/// Bytes of a reference's name, or of its subject with the context.
+pub const REFERENCE_NAME_BYTES_MAX: usize = 2048;
+/// Avro types that are in use at one point of a text, and are defined further down.
+pub(crate) const PENDING_TYPES_MAX: usize = 1_000;
 /// Schemas that one schema refers to, directly or not.
 pub const REFERENCES_MAX: usize = 100;
 /// Levels of Protobuf messages within messages. Avro has the 128 levels of JSON.
@@ -10,7 +16,7 @@ pub const SCHEMA_DEPTH_MAX: usize = 32;
 /// Bytes of a name in a schema.
 pub const NAME_BYTES_MAX: usize = 255;
 /// Estimated bytes of memory that the parsers may take for one schema and its references.
-pub(crate) const SCHEMA_MEMORY_MAX: usize = 16 << 20;
+pub(crate) const SCHEMA_MEMORY_MAX: usize = 64 << 20;
 /// Levels of records, messages, arrays and maps in a value.
 pub(crate) const VALUE_DEPTH_MAX: usize = 64;
 /// Digits of a decimal that is encoded: those of the 512 bytes that are decoded.

@@ -12,7 +12,7 @@ use crate::{
     error::{SchemaError, SchemaMemory, quoted},
     frame::SchemaId,
     json_schema,
-    limits::{NAME_BYTES_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX},
+    limits::{REFERENCE_NAME_BYTES_MAX, REFERENCES_MAX, RESPONSES_BYTES_MAX, SCHEMA_BYTES_MAX},
     protobuf,
     subject::Subject,
 };
@@ -150,6 +150,8 @@ struct Loading<G> {
     get: G,
     /// The bytes of all responses so far.
     bytes: usize,
+    /// The bytes of the schemas in them.
+    text_bytes: usize,
     /// By name. It is false while the references of that reference are loaded.
     is_loaded: HashMap<String, bool>,
     /// Names and texts, each after those that it refers to.
@@ -161,6 +163,7 @@ impl<G: FnMut(&str) -> Result<Option<Vec<u8>>, String>> Loading<G> {
         Self {
             get,
             bytes: 0,
+            text_bytes: 0,
             is_loaded: HashMap::new(),
             references: Vec::new(),
         }
@@ -208,12 +211,16 @@ impl<G: FnMut(&str) -> Result<Option<Vec<u8>>, String>> Loading<G> {
         let body = (self.get)(path).map_err(|reason| SchemaError::Request { reason: quoted(reason) })?;
         let Some(body) = body else { return Ok(None) };
         self.bytes += body.len();
-        if self.bytes > SCHEMA_BYTES_MAX {
+        if self.bytes > RESPONSES_BYTES_MAX {
             return Err(SchemaError::TooLong);
         }
-        serde_json::from_slice(&body)
-            .map(Some)
-            .map_err(|error| SchemaError::Response { reason: quoted(error) })
+        let response: Response =
+            serde_json::from_slice(&body).map_err(|error| SchemaError::Response { reason: quoted(error) })?;
+        self.text_bytes += response.schema.len();
+        if self.text_bytes > SCHEMA_BYTES_MAX {
+            return Err(SchemaError::TooLong);
+        }
+        Ok(Some(response))
     }
 
     /// Each level of the recursion adds a name, so [`REFERENCES_MAX`] bounds it.
@@ -228,7 +235,7 @@ impl<G: FnMut(&str) -> Result<Option<Vec<u8>>, String>> Loading<G> {
                 Some(true) => continue,
                 Some(false) => return Err(SchemaError::Cycle),
                 None if self.is_loaded.len() >= REFERENCES_MAX => return Err(SchemaError::TooManyReferences),
-                None if name.len().max(subject.len()) > NAME_BYTES_MAX => return Err(SchemaError::LongName),
+                None if name.len().max(subject.len()) > REFERENCE_NAME_BYTES_MAX => return Err(SchemaError::LongName),
                 None => {}
             }
             // A server or proxy that decodes the path first would leave the registry's routes.

@@ -10,7 +10,7 @@ mod parse;
 pub mod types;
 mod value;
 
-pub use self::parse::{Strictness, parse};
+pub use self::parse::{Strictness, is_evident, java_double, parse};
 use self::types::{Body, Definition, Schema, Type};
 pub(crate) use self::value::long;
 use crate::{
@@ -71,10 +71,16 @@ pub(crate) fn stored(
     memory: &mut SchemaMemory,
 ) -> Result<Schema, SchemaError> {
     let references = references.iter().map(|(_, text)| text.as_str());
-    for text in references.clone().chain([text]) {
-        memory.add(estimated_bytes(text))?;
-    }
+    memory.add(references.clone().chain([text]).map(estimated_bytes).sum())?;
     Ok(parse(text, references, Strictness::Stored)?)
+}
+
+/// Checks the texts of a schema and its references against the memory that a decoder may take.
+///
+/// # Errors
+/// [`SchemaError::TooComplex`].
+pub fn check_size<'a>(texts: impl IntoIterator<Item = &'a str>) -> Result<(), SchemaError> {
+    SchemaMemory::default().add(texts.into_iter().map(estimated_bytes).sum())
 }
 
 impl Table {

@@ -1,13 +1,13 @@
 //! Reads the JSON of an Avro schema, by the rules of Avro's Java library.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use indexmap::{IndexMap, IndexSet};
 
 use super::types::{Body, Definition, Field, Name, PRIMITIVES, Schema, Type};
 use crate::{
     error::ParseError,
-    limits::NAME_BYTES_MAX,
+    limits::{NAME_BYTES_MAX, PENDING_TYPES_MAX},
     ordered_json::{Json, Members},
 };
 
@@ -42,7 +42,7 @@ pub enum Strictness {
     Stored,
 }
 
-/// Each of `references` uses only the names of those before it. Defaults are not checked.
+/// Each of `references` uses only its own names and those of the ones before it. Defaults are not checked.
 ///
 /// # Errors
 /// [`ParseError`] if a text is no schema.
@@ -53,6 +53,7 @@ pub fn parse<'a>(
 ) -> Result<Schema, ParseError> {
     let mut parser = Parser {
         definitions: IndexMap::new(),
+        pending: BTreeSet::new(),
         strictness: Strictness::Stored,
     };
     for reference in references {
@@ -68,8 +69,43 @@ pub fn parse<'a>(
     })
 }
 
+/// Whether a text is JSON that makes sense as Avro, and not as JSON Schema. It need not be valid.
+#[must_use]
+pub fn is_evident(text: &str) -> bool {
+    Json::parse(text).is_ok_and(|json| is_evident_type(&json))
+}
+
+fn is_evident_type(json: &Json) -> bool {
+    let attributes = match json {
+        Json::String(_) => return true,
+        // JSON Schema has lists of schemas too, for the items of a tuple.
+        Json::Array(branches) => return branches.iter().any(is_evident_type),
+        Json::Object(attributes) if !attributes.contains_key("$schema") => attributes,
+        _ => return false,
+    };
+    match attributes.get("type").and_then(Json::as_str) {
+        Some("record" | "error" | "enum" | "fixed" | "map" | "int" | "long" | "float" | "double" | "bytes") => true,
+        Some("array") => attributes.get("items").is_some_and(is_evident_type),
+        Some("string") => attributes.contains_key("logicalType"),
+        _ => false,
+    }
+}
+
+/// Holds the place of a type until its definition is read.
+fn placeholder() -> Definition {
+    Definition {
+        doc: None,
+        aliases: IndexSet::new(),
+        properties: Members::new(),
+        body: Body::Fixed { size: u32::MAX },
+    }
+}
+
 struct Parser {
+    /// In the order in which they are first named.
     definitions: IndexMap<Name, Definition>,
+    /// Those that are in use, and not yet defined. Java's library allows that since 1.12.
+    pending: BTreeSet<usize>,
     strictness: Strictness,
 }
 
@@ -77,7 +113,19 @@ impl Parser {
     fn parse_text(&mut self, text: &str) -> Result<Type, ParseError> {
         let mut json = Json::parse(text)?;
         json.respell_numbers(as_in_java);
-        self.parse_type(&json, "")
+        let root = self.parse_type(&json, "")?;
+        match self.first_pending() {
+            None => Ok(root),
+            Some(name) if name.simple == "object" => {
+                refuse!("Avro has no type `object`; for a JSON Schema, choose the format JSON")
+            }
+            Some(name) => refuse!("the type `{name}` is not defined; define it, or add a reference"),
+        }
+    }
+
+    fn first_pending(&self) -> Option<&Name> {
+        let (name, _) = self.definitions.get_index(*self.pending.first()?)?;
+        Some(name)
     }
 
     fn parse_type(&mut self, json: &Json, namespace: &str) -> Result<Type, ParseError> {
@@ -90,22 +138,27 @@ impl Parser {
     }
 
     /// Only a primitive type keeps `properties`.
-    fn find(&self, name: &str, namespace: &str, properties: Members) -> Result<Type, ParseError> {
+    fn find(&mut self, name: &str, namespace: &str, properties: Members) -> Result<Type, ParseError> {
         if let Some(name) = PRIMITIVES.into_iter().find(|primitive| *primitive == name) {
             return Ok(Type::Primitive { name, properties });
         }
-        let index_in = |namespace| self.definitions.get_index_of(&Name::new(name, namespace));
-        match index_in(namespace).or_else(|| index_in("")) {
-            Some(index) => Ok(Type::Named(index)),
-            None if name == "object" => refuse!("Avro has no type `object`; for a JSON Schema, choose the format JSON"),
-            None => {
-                let name = Name::new(name, namespace);
-                if name.simple.len() > NAME_BYTES_MAX {
-                    return Err(ParseError::LongName);
-                }
-                refuse!("the type `{name}` is not defined; define it before its first use, or add a reference")
-            }
+        let defined_in = |namespace| {
+            let index = self.definitions.get_index_of(&Name::new(name, namespace));
+            index.filter(|index| !self.pending.contains(index))
+        };
+        if let Some(index) = defined_in(namespace).or_else(|| defined_in("")) {
+            return Ok(Type::Named(index));
         }
+        let name = Name::new(name, namespace);
+        if name.simple.len().max(name.namespace.len()) > NAME_BYTES_MAX {
+            return Err(ParseError::LongName);
+        }
+        let (index, _) = self.definitions.insert_full(name, placeholder());
+        self.pending.insert(index);
+        if let Some(first) = self.first_pending().filter(|_| self.pending.len() > PENDING_TYPES_MAX) {
+            refuse!("`{first}` and {PENDING_TYPES_MAX} more types are not defined yet; define them before their use");
+        }
+        Ok(Type::Named(index))
     }
 
     fn parse_union(&mut self, branches: &[Json], namespace: &str) -> Result<Type, ParseError> {
@@ -164,16 +217,20 @@ impl Parser {
         }
         let aliases = self.aliases(attributes)?;
         let aliases = aliases.iter().map(|alias| Name::new(alias, &name.namespace));
-        let is_repeated = self.definitions.contains_key(&name);
+        let known = self.definitions.get_index_of(&name);
+        let is_repeated = known.is_some_and(|index| !self.pending.contains(&index));
+        let index = known.unwrap_or(self.definitions.len());
         // The name is defined before the body is read, because a record's fields may use the record.
-        let entry = self.definitions.entry(name.clone());
-        let index = entry.index();
-        entry.or_insert(Definition {
-            doc: text(attributes, "doc"),
-            aliases: aliases.collect(),
-            properties,
-            body: Body::Fixed { size: u32::MAX },
-        });
+        if !is_repeated {
+            let head = Definition {
+                doc: text(attributes, "doc"),
+                aliases: aliases.collect(),
+                properties,
+                ..placeholder()
+            };
+            self.definitions.insert(name.clone(), head);
+            self.pending.remove(&index);
+        }
         let body = match keyword {
             "enum" => self.parse_enum(attributes, &name)?,
             "fixed" => parse_fixed(attributes, &name, self.strictness)?,
@@ -359,7 +416,8 @@ fn as_in_java(digits: &str) -> String {
 }
 
 /// As Java's `Double.toString`.
-fn java_double(number: f64) -> String {
+#[must_use]
+pub fn java_double(number: f64) -> String {
     if number == 0.0 || (1e-3..1e7).contains(&number.abs()) {
         return format!("{number:?}");
     }

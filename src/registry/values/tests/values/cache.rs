@@ -77,10 +77,10 @@ fn subjects_share_no_schema_and_only_the_pause_after_a_hang() {
 #[test]
 fn the_oldest_schemas_make_room() {
     let (mut cache, now) = (Cache::default(), Instant::now());
-    // It counts as 12 MiB.
+    // It counts as 34 MiB.
     let schema =
-        json!({ "type": "enum", "name": "E", "symbols": (0..42_000).map(|n| format!("s{n}")).collect::<Vec<_>>() });
-    for number in 0..3 {
+        json!({ "type": "enum", "name": "E", "symbols": (0..125_000).map(|n| format!("{n:x}")).collect::<Vec<_>>() });
+    for number in 0..4 {
         _ = cache.insert(
             None,
             id(number),
@@ -90,7 +90,7 @@ fn the_oldest_schemas_make_room() {
         );
     }
     assert_eq!(
-        [0, 1, 2].map(|number| cache.get(None, id(number), || now).is_some()),
-        [false, true, true]
+        [0, 1, 2, 3].map(|number| cache.get(None, id(number), || now).is_some()),
+        [false, true, true, true]
     );
 }

@@ -228,7 +228,8 @@ fn schemas_beyond_the_limits_are_refused() {
         format!("message M {{ {fields} }}")
     };
     assert_eq!(refusal(&wide(5_000)), None);
-    assert_eq!(refusal(&wide(15_000)), Some(SchemaError::TooComplex));
+    let many: String = (0..60_000).map(|n| format!("message M{n:x}{{}}")).collect();
+    assert_eq!(refusal(&many), Some(SchemaError::TooComplex));
     assert_eq!(
         refusal(&format!("package a{};", ".a".repeat(10_000))),
         Some(SchemaError::LongName)
