@@ -47,6 +47,8 @@ pub struct Position {
     pub id_min: i32,
     /// Whether a mirror filled the topic at that time.
     pub is_copy: bool,
+    /// The cluster's at that time.
+    pub feature_level: u16,
 }
 
 impl Position {
@@ -180,7 +182,10 @@ pub async fn read<P: NodePlatform>(node: &Rc<Node<P>>, from: Position) -> Result
     let Some(key) = key else {
         return Ok(ReadRecords::Batches {
             bytes: Bytes::new(),
-            next: Position::default(),
+            next: Position {
+                feature_level: node.context.view().image.feature_level,
+                ..Position::default()
+            },
             is_last: true,
         });
     };
@@ -215,6 +220,7 @@ pub async fn read<P: NodePlatform>(node: &Rc<Node<P>>, from: Position) -> Result
                     end: piece.end,
                     id_min: registry_topic::id_min(&view.image),
                     is_copy: view.image.mirrored().guard_of(&key.topic) == Some(WriteGuard::Copy),
+                    feature_level: view.image.feature_level,
                 },
                 is_last: piece.is_last,
             });

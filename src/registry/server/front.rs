@@ -9,6 +9,7 @@ use millrace_broker::kafka::schemas::mailbox::{ApiResponse, Caller, Question};
 use millrace_schemas::{Call, Response};
 
 use crate::{
+    about,
     keeper::Handle,
     rights::{self, ConsoleRights, Rights},
     shards::Shards,
@@ -33,6 +34,9 @@ impl Front {
         let Some(view) = self.shards.first.view() else {
             return starting();
         };
+        if let Some(response) = about::respond(method, target, &view.image.cluster_id) {
+            return response;
+        }
         let call = match Call::parse(method, target, body) {
             Ok(call) => call,
             Err(refusal) => return refusal,

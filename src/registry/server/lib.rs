@@ -5,6 +5,7 @@
 //! of known ids, and queues all else for the [`keeper`]. The keeper, on the second thread, follows the [`topic`]
 //! through the first shard, and makes the changes. So a long comparison or a missing leader delays no lookup.
 
+mod about;
 mod batches;
 mod front;
 mod http;

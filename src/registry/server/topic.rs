@@ -12,6 +12,8 @@ use crate::batches;
 /// several nodes may compete.
 const PAUSE_FIRST: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
+/// The feature level from which all nodes derive the GUIDs of schemas with metadata or rules as Confluent's do.
+const GUIDS_LEVEL: u16 = 25;
 /// Skipped records that are logged one by one.
 const SKIPS_LOGGED_MAX: u64 = 10;
 /// Confluent's codes for a change that the registry's mode forbids, and for a schema that is too large.
@@ -82,6 +84,7 @@ impl<B: Broker> SchemaLog for SchemasTopic<B> {
                 let standing = Standing {
                     id_min: next.id_min,
                     is_copy: next.is_copy,
+                    has_early_guids: next.feature_level < GUIDS_LEVEL,
                 };
                 Ok(Fetched::Records {
                     records,

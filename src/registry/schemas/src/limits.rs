@@ -1,7 +1,7 @@
 //! What a schema, a request and the whole registry may take. A limit refuses only changes: stored
 //! records are always read.
 
-pub use millrace_values::limits::{NAME_BYTES_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX};
+pub use millrace_values::limits::{NAME_BYTES_MAX, REFERENCE_NAME_BYTES_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX};
 
 /// Bytes of a request's body. JSON's escapes can double the length of a schema.
 pub const REQUEST_BYTES_MAX: usize = 3 * SCHEMA_BYTES_MAX;

@@ -60,7 +60,7 @@ pub(super) fn changes(
     let old_text = described(old.unwrap_or(new), budget)?;
     let new_text = described(new, budget)?;
     let mut changes = Changes {
-        version: Shown::of(new),
+        version: Shown::of(request.store, new),
         since: old.map(|old| old.name.number),
         lines: compare_lines(&old_text, &new_text),
         backward: Vec::new(),

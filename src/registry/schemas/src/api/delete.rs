@@ -1,6 +1,8 @@
 //! The routes that delete. A soft deletion hides a version from its subject, and only a permanent one
 //! after it makes the id unknown.
 
+use std::collections::BTreeSet;
+
 use super::{
     access::Operation,
     error::Refusal,
@@ -8,9 +10,8 @@ use super::{
     response::{Decision, Response},
     route::Chosen,
 };
-use crate::store::{Context, Key, NamedVersion, Record, Subject};
+use crate::store::{Context, Key, NamedVersion, Record, Store, Subject};
 
-/// The subject's settings go with it.
 pub(super) fn subject(request: &RegistryRequest<'_>, subject: &Subject) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Delete, subject)?;
     let store = request.store;
@@ -27,6 +28,8 @@ pub(super) fn subject(request: &RegistryRequest<'_>, subject: &Subject) -> Resul
             let keys = deleted.iter().rev().map(|found| Key::Schema(found.name.clone()));
             let keys = keys.chain([Key::DeleteSubject(subject.clone())]);
             records.extend(keys.flat_map(|key| store.tombstones(&key)));
+            records.extend(repeated_ids_again(store, &deleted));
+            records.extend(tombstones_of_settings(store, &subject));
         }
         (false, true) => {
             deleted.retain(|found| !found.version.is_deleted);
@@ -35,12 +38,6 @@ pub(super) fn subject(request: &RegistryRequest<'_>, subject: &Subject) -> Resul
     }
     for found in &deleted {
         need_unreferenced(request, *found, |referrer| referrer.name.subject == subject)?;
-    }
-    if store.own_config(&subject).is_some() {
-        records.extend(store.tombstones(&Key::Config(subject.clone())));
-    }
-    if store.own_mode(&subject).is_some() {
-        records.extend(store.tombstones(&Key::Mode(subject)));
     }
     let numbers: Vec<i32> = deleted.iter().rev().map(|found| found.name.number).collect();
     Ok(Decision::json(&numbers).after(records))
@@ -53,7 +50,7 @@ pub(super) fn version(request: &RegistryRequest<'_>, subject: &Subject, chosen: 
     let found = request.choose(subject, chosen, is_permanent || matches!(chosen, Chosen::Number(_)))?;
     request.need_writable(subject)?;
     let name = found.name.clone();
-    let records = match (is_permanent, found.version.is_deleted) {
+    let mut records = match (is_permanent, found.version.is_deleted) {
         (true, false) => return Err(Refusal::VersionNotDeleted { name }),
         (false, true) => return Err(Refusal::VersionDeleted { name }),
         (true, true) => store.tombstones(&Key::Schema(name)),
@@ -65,7 +62,33 @@ pub(super) fn version(request: &RegistryRequest<'_>, subject: &Subject, chosen: 
         )],
     };
     need_unreferenced(request, found, |referrer| referrer.name == found.name)?;
+    records.extend(repeated_ids_again(store, &[found]));
+    if is_permanent && store.versions_of(subject).nth(1).is_none() {
+        records.extend(tombstones_of_settings(store, subject));
+    }
     Ok(Decision::json(&found.name.number).after(records))
+}
+
+/// A subject's settings go with its last version.
+fn tombstones_of_settings(store: &Store, subject: &Subject) -> Vec<Record> {
+    let config = store.own_config(subject).map(|_| Key::Config(subject.clone()));
+    let mode = store.own_mode(subject).map(|_| Key::Mode(subject.clone()));
+    let keys = config.into_iter().chain(mode);
+    keys.flat_map(|key| store.tombstones(&key)).collect()
+}
+
+/// The records of the versions that repeat an id of `changed`, which are of one subject. Compaction drops the earlier
+/// records of `changed`, so without these a later schema would come first in the log, and take the id.
+fn repeated_ids_again(store: &Store, changed: &[NamedVersion<'_>]) -> Vec<Record> {
+    let context = &changed[0].name.subject.context;
+    let names = BTreeSet::from_iter(changed.iter().map(|found| found.name));
+    let ids = BTreeSet::from_iter(changed.iter().map(|found| found.version.id));
+    let repeating = ids.into_iter().flat_map(|id| store.repeating_id(context, id));
+    let highest_id = store.highest_id(context);
+    repeating
+        .filter(|found| !names.contains(found.name))
+        .map(|found| Record::of_version(found.name, found.version, found.version.is_deleted, highest_id))
+        .collect()
 }
 
 /// A softly deleted schema is still served by its id, so its references must stay too.

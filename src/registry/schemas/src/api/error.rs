@@ -4,7 +4,9 @@ use thiserror::Error;
 
 use crate::{
     formats::FormatError,
-    limits::{CONTEXTS_MAX, REFERENCES_MAX, STORED_BYTES_MAX, SUBJECT_BYTES_MAX, VERSIONS_MAX},
+    limits::{
+        CONTEXTS_MAX, REFERENCE_NAME_BYTES_MAX, REFERENCES_MAX, STORED_BYTES_MAX, SUBJECT_BYTES_MAX, VERSIONS_MAX,
+    },
     store::{Subject, VersionName},
 };
 
@@ -57,6 +59,8 @@ pub(super) enum Refusal {
     ReferenceCycle { target: VersionName },
     #[error("Invalid schema: it refers to more than {REFERENCES_MAX} others, directly or not")]
     TooManyReferences,
+    #[error("Invalid schema: the name of a reference has more than {REFERENCE_NAME_BYTES_MAX} bytes; shorten it")]
+    LongReference,
     #[error("Invalid schema: the next version of `{}` is {}; leave `version` out", next.subject, next.number)]
     NotNextVersion { next: VersionName },
     #[error("the stored {name} cannot be used: {source}. Delete that version, or set the compatibility level NONE")]
@@ -71,11 +75,15 @@ pub(super) enum Refusal {
     InvalidMode { given: String },
     #[error("the setting `{name}` is not supported; leave it out")]
     UnsupportedSetting { name: String },
+    #[error("`{name}` is not supported; leave it out")]
+    UnsupportedPart { name: &'static str },
     #[error(
         "a subject needs a name of 1 to {SUBJECT_BYTES_MAX} bytes without control characters, and a context one of \
          letters, digits, `.`, `_` and `-`"
     )]
     InvalidSubject,
+    #[error("the context `.__GLOBAL` has only settings, and no subjects; use another context")]
+    GlobalSubject,
 
     #[error("`{subject}` is in the mode READONLY; change the mode first")]
     ReadOnly { subject: Subject },
@@ -127,12 +135,13 @@ impl Refusal {
             Self::NoMode { .. } => 40409,
             Self::WrongMethod => 405,
             Self::Incompatible { .. } => 40901,
-            Self::UnsupportedSetting { .. } | Self::LongResponse { .. } => 422,
+            Self::UnsupportedSetting { .. } | Self::UnsupportedPart { .. } | Self::LongResponse { .. } => 422,
             Self::InvalidSchema(FormatError::TooLong) | Self::LongRequest { .. } => 42209,
             Self::InvalidSchema(_)
             | Self::MissingReference { .. }
             | Self::ReferenceCycle { .. }
             | Self::TooManyReferences
+            | Self::LongReference
             | Self::NotNextVersion { .. }
             | Self::UnusableVersion { .. } => 42201,
             Self::InvalidVersion { .. } => 42202,
@@ -149,7 +158,7 @@ impl Refusal {
             | Self::NumbersUsedUp { .. }
             | Self::Full => 42205,
             Self::Referenced { .. } => 42206,
-            Self::InvalidSubject => 42208,
+            Self::InvalidSubject | Self::GlobalSubject => 42208,
             Self::ContextNotEmpty => 42211,
             Self::Preparing | Self::NotCopiedYet { .. } => 503,
         }

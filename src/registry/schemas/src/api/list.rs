@@ -1,7 +1,7 @@
 //! The routes that list contexts, subjects, versions and schemas. A list has only what the client may
 //! describe.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     access::Operation,
@@ -27,12 +27,15 @@ pub(super) fn contexts(request: &RegistryRequest<'_>) -> Decision {
         .filter(|context| store.within(&context.subject("")).any(is_seen));
     let declared = store.declared_contexts().iter().filter(|_| sees_all);
     let all = filled.chain(declared).chain([&default]);
-    let names: BTreeSet<&str> = all.map(Context::name).collect();
+    let mut names: BTreeSet<&str> = all.map(Context::name).collect();
+    names.retain(|name| name.starts_with(&request.query.context_prefix));
     Decision::json(&request.query.page(names))
 }
 
 pub(super) fn subjects(request: &RegistryRequest<'_>) -> Decision {
-    let versions = versions_with_prefix(request);
+    let has_prefix = prefix_filter(request);
+    let mut versions = Vec::from_iter(request.store.all_versions());
+    versions.retain(|found| has_prefix(&found.name.subject));
     let of_each_subject = versions.chunk_by(|one, next| one.name.subject == next.name.subject);
     let is_listed = |versions: &&[NamedVersion<'_>]| {
         request
@@ -46,49 +49,74 @@ pub(super) fn subjects(request: &RegistryRequest<'_>) -> Decision {
 }
 
 pub(super) fn schemas(request: &RegistryRequest<'_>) -> Result<Decision, Refusal> {
-    let mut versions = versions_with_prefix(request);
-    versions.retain(|found| request.query.includes(found.version.is_deleted));
-    if request.query.latest_only {
+    let store = request.store;
+    let query = request.query;
+    let has_prefix = prefix_filter(request);
+    let mut aliases: BTreeMap<Subject, Vec<&Subject>> = BTreeMap::new();
+    for alias in store.aliases().filter(|alias| query.aliases && has_prefix(alias)) {
+        aliases.entry(store.follow_alias(alias)).or_default().push(alias);
+    }
+    aliases.retain(|subject, _| request.rights.may_describe(subject));
+    let mut versions = Vec::from_iter(store.all_versions().filter(|_| query.includes_unassociated()));
+    versions.retain(|found| has_prefix(&found.name.subject) || aliases.contains_key(&found.name.subject));
+    versions.retain(|found| query.includes(found.version.is_deleted));
+    if query.latest_only {
         let of_each_subject = versions.chunk_by(|one, next| one.name.subject == next.name.subject);
         versions = of_each_subject
             .filter_map(|versions| versions.last().copied())
             .collect();
     }
-    let page = request.query.page(versions);
-    if request.query.form == Form::Omitted {
-        return Ok(Decision::json(&Vec::from_iter(
-            page.into_iter().map(Shown::identity_of),
-        )));
+    if let Some(executor) = &query.rule_type {
+        versions.retain(|found| {
+            let rule_set = found.version.schema.rule_set.as_ref();
+            rule_set.is_some_and(|rule_set| rule_set.has_rule_for(executor))
+        });
     }
-    if page.iter().map(|found| found.version.schema.weight()).sum::<usize>() > LISTED_BYTES_MAX {
-        let bytes_max = LISTED_BYTES_MAX;
-        return Err(Refusal::LongResponse { bytes_max });
+    let mut shown = Vec::new();
+    let mut bytes = 0;
+    for found in query.page(versions) {
+        let aliases = aliases.get(&found.name.subject).map_or(&[][..], Vec::as_slice);
+        bytes += aliases
+            .iter()
+            .map(|alias| alias.context.name().len() + alias.name.len())
+            .sum::<usize>();
+        let whole = Shown::of(store, found).with_aliases(aliases);
+        if query.form == Form::Omitted {
+            shown.push(whole.identity_only());
+        } else {
+            bytes += found.version.schema.weight();
+            shown.push(whole);
+        }
+        if bytes > LISTED_BYTES_MAX {
+            let bytes_max = LISTED_BYTES_MAX;
+            return Err(Refusal::LongResponse { bytes_max });
+        }
     }
-    Ok(Decision::json(&page.into_iter().map(Shown::of).collect::<Vec<_>>()))
+    Ok(Decision::json(&shown))
 }
 
 pub(super) fn versions(request: &RegistryRequest<'_>, subject: &Subject) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Describe, subject)?;
     let query = request.query;
-    let versions = request.versions(subject, query.includes(true))?.into_iter().rev();
-    let listed = versions.filter(|found| query.includes(found.version.is_deleted));
-    Ok(Decision::json(&query.page(listed.map(|found| found.name.number))))
+    // As in Confluent's registry, `deletedAsNegative` alone finds no subject that has only deleted versions.
+    request.versions(subject, query.includes(true))?;
+    let number = |found: NamedVersion<'_>| match found.version.is_deleted {
+        true if query.deleted_as_negative => Some(found.name.number.saturating_neg()),
+        is_deleted => (query.deleted_as_negative || query.includes(is_deleted)).then_some(found.name.number),
+    };
+    let numbers = request.store.versions_of(subject).filter_map(number);
+    Ok(Decision::json(&query.page(numbers)))
 }
 
-/// Without `subjectPrefix`, those of the path's context, or else of all contexts.
-fn versions_with_prefix<'a>(request: &RegistryRequest<'a>) -> Vec<NamedVersion<'a>> {
+/// Which subjects are listed: without `subjectPrefix`, those of the path's context, or else of all contexts.
+fn prefix_filter(request: &RegistryRequest<'_>) -> impl Fn(&Subject) -> bool {
     let given = request.query.subject_prefix.as_deref().unwrap_or(ANY_CONTEXT);
     let unbound = given.strip_prefix(ANY_CONTEXT);
     let prefix = Subject::parse(unbound.unwrap_or(given), &request.context.cloned().unwrap_or_default());
     let is_in_any_context = unbound.is_some() && request.context.is_none();
-    let is_listed = |subject: &Subject| {
+    move |subject: &Subject| {
         (is_in_any_context || subject.context == prefix.context)
             && subject.name.starts_with(&*prefix.name)
             && request.rights.may_describe(subject)
-    };
-    request
-        .store
-        .all_versions()
-        .filter(|found| is_listed(&found.name.subject))
-        .collect()
+    }
 }

@@ -2,8 +2,9 @@
 
 use std::cell::OnceCell;
 
+use indexmap::IndexSet;
 use md5::{Digest, Md5};
-use serde::Deserialize;
+use serde::{Deserialize, de::IgnoredAny};
 
 use super::{
     access::Operation,
@@ -14,8 +15,11 @@ use super::{
 };
 use crate::{
     formats::{Budget, Format, FormatError, Incompatibility, Parsed, Strictness},
-    limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX, STEPS_MAX},
-    store::{Config, Context, Layered, Metadata, NamedVersion, Reference, RuleSet, Schema, Subject, or_default},
+    limits::{REFERENCE_NAME_BYTES_MAX, REFERENCES_MAX, SCHEMA_BYTES_MAX, STEPS_MAX},
+    store::{
+        Config, Context, Layered, Metadata, NamedVersion, Reference, RuleSet, Schema, Subject, optional_number,
+        or_default,
+    },
 };
 
 /// The version that stands for the latest in a reference.
@@ -33,11 +37,29 @@ pub(super) struct Body {
     references: Vec<Reference>,
     metadata: Option<Metadata>,
     rule_set: Option<RuleSet>,
+    #[serde(default, deserialize_with = "optional_number")]
     pub(super) id: Option<i32>,
+    #[serde(default, deserialize_with = "optional_number")]
     pub(super) version: Option<i32>,
+    #[serde(default, deserialize_with = "or_default")]
+    schema_tags_to_add: Vec<IgnoredAny>,
+    #[serde(default, deserialize_with = "or_default")]
+    schema_tags_to_remove: Vec<IgnoredAny>,
 }
 
 impl Body {
+    /// Tags may be what makes a client encrypt a field, so they are not dropped in silence.
+    fn need_no_tags(&self) -> Result<(), Refusal> {
+        let lists = [
+            ("schemaTagsToAdd", &self.schema_tags_to_add),
+            ("schemaTagsToRemove", &self.schema_tags_to_remove),
+        ];
+        match lists.into_iter().find(|(_, tags)| !tags.is_empty()) {
+            Some((name, _)) => Err(Refusal::UnsupportedPart { name }),
+            None => Ok(()),
+        }
+    }
+
     fn format(&self) -> Result<Format, FormatError> {
         match self.schema_type.to_ascii_uppercase().as_str() {
             "" | "AVRO" => Ok(Format::Avro),
@@ -54,6 +76,8 @@ pub(super) struct Proposal {
     pub(super) config: Config,
     /// The printed text, with the metadata and rules of the request.
     pub(super) schema: Schema,
+    /// The client's own text, whose lines an error names.
+    sent_text: String,
     context: Context,
     /// A schema that the subject has already is not parsed.
     parsed: OnceCell<Parsed>,
@@ -65,12 +89,13 @@ pub(super) struct Proposal {
 impl Proposal {
     /// Reads the schema by the lenient rules, so that a client finds what another registry has stored.
     pub(super) fn new(request: &mut RegistryRequest<'_>, subject: &Subject, body: &Body) -> Result<Self, Refusal> {
+        body.need_no_tags()?;
         let mut schema = Schema {
             format: body.format()?,
             text: body.schema.clone(),
             references: resolve_references(request, subject, &body.references)?,
-            metadata: Metadata::merge([None, body.metadata.as_ref(), None]).map(Box::new),
-            rule_set: RuleSet::merge([None, body.rule_set.as_ref(), None]).map(Box::new),
+            metadata: body.metadata.clone().map(Box::new),
+            rule_set: body.rule_set.clone().map(Box::new),
         };
         if schema.text.trim().is_empty() {
             // A request may change only the metadata or the rules.
@@ -91,7 +116,11 @@ impl Proposal {
         }
         let config = request.store.config(subject);
         let is_normalized = request.query.normalize || config.normalize == Some(true);
+        if is_normalized {
+            schema.references = normalized(&schema.references);
+        }
         let context = subject.context.clone();
+        let sent_text = schema.text.clone();
         let sent = digest(request.store, &context, &schema, is_normalized)?;
         let versions = || request.store.versions_of(subject).rev().map(|found| found.version);
         let parsed = match sent.and_then(|sent| versions().find(|version| version.sent_as.get() == Some(&sent))) {
@@ -112,6 +141,7 @@ impl Proposal {
         Ok(Self {
             config,
             schema,
+            sent_text,
             context,
             parsed,
             is_normalized,
@@ -122,7 +152,28 @@ impl Proposal {
 
     /// Checks the printed text, which is what later requests will parse.
     pub(super) fn check_strictly(&mut self, request: &mut RegistryRequest<'_>) -> Result<(), Refusal> {
-        self.parsed = self.parse(request, Strictness::New)?.into();
+        let is_long = |reference: &Reference| reference.name.len() > REFERENCE_NAME_BYTES_MAX;
+        if self.schema.references.iter().any(is_long) {
+            return Err(Refusal::LongReference);
+        }
+        let parsed = self.parse(request, Strictness::New);
+        if let Err(Refusal::InvalidSchema(FormatError::Invalid { .. })) = parsed {
+            let sent = Schema {
+                text: self.sent_text.clone(),
+                ..self.schema.clone()
+            };
+            let of_sent = parse(
+                request.store,
+                &self.context,
+                &sent,
+                Strictness::New,
+                &mut request.budget,
+            );
+            if let Err(refusal @ Refusal::InvalidSchema(FormatError::Invalid { .. })) = of_sent {
+                return Err(refusal);
+            }
+        }
+        self.parsed = parsed?.into();
         Ok(())
     }
 
@@ -171,32 +222,47 @@ impl Proposal {
 
     /// Whether a version has the metadata and rules that the request gives, if it gives any.
     pub(super) fn accepts_contract_of(&self, stored: &Schema) -> bool {
-        (!self.has_metadata || stored.metadata == self.schema.metadata)
-            && (!self.has_rule_set || stored.rule_set == self.schema.rule_set)
+        (!self.has_metadata || stored.has_metadata_of(&self.schema))
+            && (!self.has_rule_set || stored.has_rules_of(&self.schema))
     }
 
-    /// The first of `versions` that has this schema's text and references. A text that another
-    /// registry has printed counts as this one would print it.
-    pub(super) fn find_text_among<'a>(
+    /// The first of `versions` that has this schema's text, or else another spelling of it. A schema without references
+    /// also finds a version that has some: Java's generated classes send all their types written out.
+    pub(super) fn find_among<'a>(
         &self,
         request: &mut RegistryRequest<'a>,
         mut versions: Vec<NamedVersion<'a>>,
     ) -> Result<Option<NamedVersion<'a>>, Refusal> {
+        let references = &self.schema.references;
+        let has_references = |stored: &Schema| {
+            stored.references == *references || self.is_normalized && normalized(&stored.references) == *references
+        };
         versions.retain(|found| {
             let stored = &found.version.schema;
-            stored.format == self.schema.format && stored.references == self.schema.references
+            stored.format == self.schema.format && (references.is_empty() || has_references(stored))
         });
-        let identical = versions
-            .iter()
-            .find(|found| found.version.schema.text == self.schema.text);
+        let identical = versions.iter().find(|found| {
+            let stored = &found.version.schema;
+            stored.text == self.schema.text && stored.references == *references
+        });
         if identical.is_some() || versions.is_empty() {
             return Ok(identical.copied());
         }
-        let digest = md5_of(&self.parsed(request)?.print(true, &mut request.budget)?);
-        for found in versions {
+        let parsed = self.parsed(request)?;
+        self.find_spelling_among(request, parsed, &versions)
+    }
+
+    fn find_spelling_among<'a>(
+        &self,
+        request: &mut RegistryRequest<'a>,
+        parsed: &Parsed,
+        versions: &[NamedVersion<'a>],
+    ) -> Result<Option<NamedVersion<'a>>, Refusal> {
+        let digest = md5_of(&parsed.normal_form(true, &mut request.budget)?);
+        for &found in versions {
             if normalized_digest(request, found)? == Some(digest) {
                 let stored = parse_stored(request.store, found, &mut request.budget)?;
-                if stored.print(self.is_normalized, &mut request.budget)? == self.schema.text {
+                if parsed.finds(&stored, self.is_normalized, &mut request.budget)? {
                     return Ok(Some(found));
                 }
             }
@@ -213,12 +279,12 @@ impl Proposal {
         earlier: impl Iterator<Item = NamedVersion<'a>>,
     ) -> Result<Vec<String>, Refusal> {
         let level = self.config.level.unwrap_or_default();
-        let group_of = |schema: &Schema| {
-            let property = self.config.compatibility_group.as_ref()?;
-            schema.metadata.as_ref()?.properties.get(property).cloned()
+        // The versions without the property are a group of their own.
+        let is_in_group = |schema: &Schema| {
+            let property = self.config.compatibility_group.as_ref();
+            property.is_none_or(|property| schema.property(property) == completed.property(property))
         };
-        let group = group_of(completed);
-        let compared = earlier.filter(|found| group.is_none() || group_of(&found.version.schema) == group);
+        let compared = earlier.filter(|found| is_in_group(&found.version.schema));
         let compared_count = match level {
             _ if level.is_transitive() => usize::MAX,
             _ => usize::from(level.is_backward() || level.is_forward()),
@@ -273,6 +339,13 @@ fn resolve_references(
     Ok(references)
 }
 
+/// In the order of Confluent's normalization, and each once.
+fn normalized(references: &[Reference]) -> Vec<Reference> {
+    let mut sorted = Vec::from_iter(IndexSet::<&Reference>::from_iter(references).into_iter().cloned());
+    sorted.sort_by(|one, other| one.subject.cmp(&other.subject).then(one.version.cmp(&other.version)));
+    sorted
+}
+
 /// Each version is parsed for this only once, with a budget of its own. If a subject has too many for one request,
 /// the client's next attempt goes on with the others.
 fn normalized_digest(request: &mut RegistryRequest<'_>, found: NamedVersion<'_>) -> Result<Option<[u8; 16]>, Refusal> {
@@ -283,7 +356,7 @@ fn normalized_digest(request: &mut RegistryRequest<'_>, found: NamedVersion<'_>)
     let mut budget = Budget::new();
     let digest = *known.get_or_init(|| {
         let parsed = parse_stored(request.store, found, &mut budget).ok()?;
-        Some(md5_of(&parsed.print(true, &mut budget).ok()?))
+        Some(md5_of(&parsed.normal_form(true, &mut budget).ok()?))
     });
     request.preparation_steps += budget.spent();
     Ok(digest)

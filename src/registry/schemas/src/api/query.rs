@@ -9,6 +9,8 @@ pub(super) enum Form {
     Stored,
     /// Protobuf as a descriptor in Base64.
     Serialized,
+    /// Avro with the types of its references written out.
+    Resolved,
     /// For people. Only this registry has it.
     Indented,
     /// In a list. Only this registry has it.
@@ -20,7 +22,13 @@ pub(super) struct Query {
     pub(super) normalize: bool,
     pub(super) deleted: bool,
     pub(super) deleted_only: bool,
+    pub(super) deleted_as_negative: bool,
     pub(super) latest_only: bool,
+    pub(super) aliases: bool,
+    pub(super) recursive: bool,
+    pub(super) fetch_max_id: bool,
+    /// Whether references name their contexts.
+    pub(super) qualifies_references: bool,
     pub(super) permanent: bool,
     pub(super) verbose: bool,
     pub(super) force: bool,
@@ -30,6 +38,12 @@ pub(super) struct Query {
     pub(super) since: Option<i32>,
     pub(super) subject: Option<String>,
     pub(super) subject_prefix: Option<String>,
+    pub(super) context_prefix: String,
+    /// The `type` of a rule that a version must have.
+    pub(super) rule_type: Option<String>,
+    /// Whether a list is narrowed by associations, and whether subjects without any are asked for too.
+    filters_associations: bool,
+    takes_unassociated: bool,
     /// The names and the values of properties that a version's metadata must have.
     pub(super) keys: Vec<String>,
     pub(super) values: Vec<String>,
@@ -45,12 +59,22 @@ impl Query {
                 "normalize" => query.normalize = flag(&name, &value)?,
                 "deleted" => query.deleted = flag(&name, &value)?,
                 "deletedOnly" => query.deleted_only = flag(&name, &value)?,
+                "deletedAsNegative" => query.deleted_as_negative = flag(&name, &value)?,
+                "aliases" => query.aliases = flag(&name, &value)?,
+                "recursive" => query.recursive = flag(&name, &value)?,
+                "fetchMaxId" => query.fetch_max_id = flag(&name, &value)?,
+                "referenceFormat" => query.qualifies_references = value == "qualified",
+                "contextPrefix" => query.context_prefix = value.into_owned(),
+                "ruleType" => query.rule_type = Some(value.into_owned()).filter(|name| !name.is_empty()),
+                "lifecycle" if value.eq_ignore_ascii_case("none") => query.takes_unassociated = true,
+                "lifecycle" | "resourceType" | "associationType" => query.filters_associations = true,
+                "findTags" if !value.is_empty() => return Err(Refusal::UnsupportedPart { name: "findTags" }),
                 "latestOnly" => query.latest_only = flag(&name, &value)?,
                 "permanent" => query.permanent = flag(&name, &value)?,
                 "verbose" => query.verbose = flag(&name, &value)?,
                 "force" => query.force = flag(&name, &value)?,
                 "defaultToGlobal" => query.default_to_global = flag(&name, &value)?,
-                "format" => query.form = form(&value),
+                "format" => query.form = form(&value)?,
                 "since" => query.since = Some(value.parse().map_err(|_| malformed(&name, &value, "a version"))?),
                 "subject" => query.subject = Some(value.into_owned()).filter(|subject| !subject.is_empty()),
                 "subjectPrefix" => query.subject_prefix = Some(value.into_owned()),
@@ -73,6 +97,11 @@ impl Query {
         }
     }
 
+    /// Whether a list includes a subject without associations, which no subject here has.
+    pub(super) fn includes_unassociated(&self) -> bool {
+        self.takes_unassociated || !self.filters_associations
+    }
+
     pub(super) fn page<T>(&self, items: impl IntoIterator<Item = T>) -> Vec<T> {
         let limit = self.limit.unwrap_or(usize::MAX);
         items.into_iter().skip(self.offset).take(limit).collect()
@@ -80,12 +109,16 @@ impl Query {
 }
 
 /// Confluent's registry ignores the forms that it does not know.
-fn form(value: &str) -> Form {
+fn form(value: &str) -> Result<Form, Refusal> {
     match value.to_ascii_lowercase().as_str() {
-        "serialized" => Form::Serialized,
-        "indented" => Form::Indented,
-        "omitted" => Form::Omitted,
-        _ => Form::Stored,
+        "serialized" => Ok(Form::Serialized),
+        "resolved" => Ok(Form::Resolved),
+        "indented" => Ok(Form::Indented),
+        "omitted" => Ok(Form::Omitted),
+        "ignore_extensions" => Err(Refusal::UnsupportedPart {
+            name: "format=ignore_extensions",
+        }),
+        _ => Ok(Form::Stored),
     }
 }
 

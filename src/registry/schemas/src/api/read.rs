@@ -22,7 +22,19 @@ use crate::{
 
 pub(super) fn show(request: &mut RegistryRequest<'_>, found: NamedVersion<'_>) -> Result<Decision, Refusal> {
     let text = text_of(request, found)?;
-    Ok(Decision::json(&Shown::of(found).with_text(&text)))
+    Ok(Decision::json(&shown(request, found, &text)))
+}
+
+/// With what the parameters ask for.
+fn shown<'a>(request: &RegistryRequest<'_>, found: NamedVersion<'a>, text: &'a str) -> Shown<'a> {
+    let context = &found.name.subject.context;
+    let max_id = request.query.fetch_max_id.then(|| request.store.highest_id(context));
+    let shown = Shown::of(request.store, found).with_text(text).with_max_id(max_id);
+    if request.query.qualifies_references {
+        shown.with_qualified_references(context)
+    } else {
+        shown
+    }
 }
 
 /// In the form that `format` asks for.
@@ -35,6 +47,12 @@ fn text_of<'a>(request: &mut RegistryRequest<'_>, found: NamedVersion<'a>) -> Re
         let parsed = parse_stored(request.store, found, &mut request.budget)?;
         if let Some(descriptor) = parsed.serialize(&mut request.budget)? {
             return Ok(descriptor.into());
+        }
+    }
+    if request.query.form == Form::Resolved && schema.format == Format::Avro {
+        let parsed = parse_stored(request.store, found, &mut request.budget)?;
+        if let Some(resolved) = parsed.resolve()? {
+            return Ok(resolved.into());
         }
     }
     Ok(schema.text.as_str().into())
@@ -86,9 +104,8 @@ pub(super) fn with_metadata(request: &mut RegistryRequest<'_>, subject: &Subject
         return Err(Refusal::Malformed { reason });
     }
     let has_properties = |found: &NamedVersion<'_>| {
-        let metadata = found.version.schema.metadata.as_ref();
         let mut sought = query.keys.iter().zip(&query.values);
-        sought.all(|(key, value)| metadata.and_then(|metadata| metadata.properties.get(key)) == Some(value))
+        sought.all(|(key, value)| found.version.schema.property(key) == Some(value.as_str()))
     };
     let found = request
         .versions(subject, query.deleted)?
@@ -105,7 +122,7 @@ pub(super) fn by_id(request: &mut RegistryRequest<'_>, id: i32, route: IdRoute) 
     let store = request.store;
     let within = |subject: Subject| {
         store
-            .with_id(&subject.context, id)
+            .carrying_id(&subject.context, id)
             .find(|found| found.name.subject == subject)
     };
     let of_subject = request
@@ -137,7 +154,7 @@ pub(super) fn by_id(request: &mut RegistryRequest<'_>, id: i32, route: IdRoute) 
         IdRoute::Schema => show_schema(request, found)?,
     };
     // A newer state might have the id under the named subject, in another context.
-    decision.holds_if_behind = named.is_context() || found.name.subject == named;
+    decision.holds_if_behind = (named.is_context() || found.name.subject == named) && !query.fetch_max_id;
     Ok(decision)
 }
 
@@ -171,7 +188,7 @@ pub(crate) fn has_version(store: &Store, subject: &str, id: SchemaId) -> bool {
         SchemaId::Number(id) => i32::try_from(id).is_ok_and(|id| {
             store
                 .used_contexts()
-                .any(|context| store.with_id(context, id).any(is_meant))
+                .any(|context| store.carrying_id(context, id).any(is_meant))
         }),
         SchemaId::Guid(guid) => store.named_by_guid(guid).any(is_meant),
     }
@@ -192,7 +209,7 @@ fn unknown(store: &Store, sought: String, may_be_new: bool) -> Refusal {
 
 fn show_schema(request: &mut RegistryRequest<'_>, found: NamedVersion<'_>) -> Result<Decision, Refusal> {
     let text = text_of(request, found)?;
-    Ok(Decision::json(&Shown::of(found).with_text(&text).schema_only()))
+    Ok(Decision::json(&shown(request, found, &text).schema_only()))
 }
 
 /// `None` if there are no versions. The refusal does not name them.

@@ -10,13 +10,13 @@ use super::{
     proposal::{Body, Proposal},
     read::show,
     request::RegistryRequest,
-    response::{Decision, Shown},
+    response::Decision,
     route::Chosen,
 };
 use crate::{
     formats::FormatError,
     limits::{CONTEXTS_MAX, CONTEXTS_OF_ANYONE_MAX, SCHEMA_BYTES_MAX, VERSIONS_MAX},
-    store::{Mode, NamedVersion, Record, Schema, Store, Subject, Version, VersionName},
+    store::{Guids, Mode, NamedVersion, Record, Schema, Store, Subject, Version, VersionName},
 };
 
 /// A schema that the subject has already changes nothing, so a client can repeat the call.
@@ -30,12 +30,12 @@ pub(super) fn register(request: &mut RegistryRequest<'_>, subject: &Subject) -> 
     }
     let given_id = body.id.filter(|id| *id > 0);
     let given_number = body.version.filter(|number| *number > 0);
-    let schema = proposal.completed(request.newest_first(subject, false).next());
+    let mut schema = proposal.completed(request.newest_first(subject, false).next());
     let mut versions: Vec<NamedVersion<'_>> = request.newest_first(subject, false).collect();
     versions.retain(|found| given_id.is_none_or(|id| id == found.version.id));
     versions.retain(|found| given_number.is_none_or(|number| number == found.name.number));
     if let Some(found) = find_registered(request, &proposal, &schema, versions)? {
-        return Ok(Decision::json(&Shown::of(found)));
+        return show(request, found);
     }
     request.need_writable(subject)?;
     let subject = subject.clone();
@@ -54,6 +54,9 @@ pub(super) fn register(request: &mut RegistryRequest<'_>, subject: &Subject) -> 
     if !reasons.is_empty() {
         return Err(Refusal::Incompatible { subject, reasons });
     }
+    if let Some(metadata) = &mut schema.metadata {
+        metadata.renumber(next.number);
+    }
     let version = identify(request, &subject, schema)?;
     add(request, &next, &version)
 }
@@ -66,10 +69,14 @@ fn find_registered<'a>(
     versions: Vec<NamedVersion<'a>>,
 ) -> Result<Option<NamedVersion<'a>>, Refusal> {
     for sought in [completed, &proposal.schema] {
-        let candidates = versions
-            .iter()
-            .filter(|found| found.version.schema.has_contract_of(sought));
-        if let Some(found) = proposal.find_text_among(request, candidates.copied().collect())? {
+        let mut candidates = versions.clone();
+        candidates.retain(|found| found.version.schema.has_contract_of(sought));
+        // Versions that another registry has stored may differ only in how they spell their contracts.
+        candidates.sort_by_cached_key(|found| {
+            let stored = &found.version.schema;
+            found.version.is_deleted || stored.metadata != sought.metadata || stored.rule_set != sought.rule_set
+        });
+        if let Some(found) = proposal.find_among(request, candidates)? {
             return Ok(Some(found));
         }
     }
@@ -88,16 +95,16 @@ fn next_version(request: &RegistryRequest<'_>, subject: &Subject) -> Result<Vers
 
 /// Gives the schema the id that it has in the subject's context, or else the next one.
 fn identify(request: &RegistryRequest<'_>, subject: &Subject, schema: Schema) -> Result<Version, Refusal> {
-    let mut version = with_own_guid(request.store, Version::new(0, schema));
-    let mut alike = request.store.with_guid(version.guid);
-    let is_same = |found: &NamedVersion<'_>| {
-        found.name.subject.context == subject.context && found.version.schema == version.schema
-    };
-    if let Some(same) = alike.find(is_same) {
+    let mut version = Version::new(0, schema);
+    let is_usable =
+        |found: &NamedVersion<'_>| found.name.subject.context == subject.context && !found.version.repeats_id;
+    let same = with_schema_of(request.store, &version).find(is_usable);
+    if let Some(same) = same {
+        version.adopt(same.version);
         version.id = same.version.id;
-        version.guid = same.version.guid;
         return Ok(version);
     }
+    let mut version = with_own_guid(request.store, version);
     let id = request.store.highest_id(&subject.context).checked_add(1);
     let id = id.map(|id| id.max(request.store.standing().id_min));
     version.id = id.ok_or(Refusal::NumbersUsedUp {
@@ -107,17 +114,33 @@ fn identify(request: &RegistryRequest<'_>, subject: &Subject, schema: Schema) ->
     Ok(version)
 }
 
-/// Two schemas can be made to derive the same GUID. The later one then gets another.
+/// The stored versions that have the schema of `new`, whose GUIDs are still the derived ones.
+fn with_schema_of<'a>(store: &'a Store, new: &Version) -> impl Iterator<Item = NamedVersion<'a>> {
+    let guid = new.guids.current;
+    store.with_guid(guid).filter(move |found| {
+        let stored = &found.version.schema;
+        stored.is_like(&new.schema) && Guids::derived_from(stored).current == guid
+    })
+}
+
+/// Two schemas can be made to derive the same GUID. The later one then gets another, which its record states.
 fn with_own_guid(store: &Store, mut version: Version) -> Version {
-    if let Some(same) = store
-        .with_guid(version.guid)
-        .find(|found| found.version.schema == version.schema)
-    {
-        version.guid = same.version.guid;
+    let same = with_schema_of(store, &version).next();
+    if let Some(same) = same {
+        version.adopt(same.version);
         return version;
     }
-    while store.with_guid(version.guid).next().is_some() {
-        version.guid = Uuid::from_bytes(Md5::digest(version.guid).into());
+    let is_taken = |guid| {
+        store
+            .with_guid(guid)
+            .any(|found| !found.version.schema.is_like(&version.schema))
+    };
+    let mut guid = version.guids.current;
+    if is_taken(guid) || is_taken(version.guids.early) {
+        while is_taken(guid) {
+            guid = Uuid::from_bytes(Md5::digest(guid).into());
+        }
+        version.guids = Guids::stated(guid);
     }
     version
 }
@@ -139,11 +162,10 @@ fn import(
     let mut version = with_own_guid(request.store, Version::new(id, schema));
     if let Some(holder) = request.store.with_id(&subject.context, id).next() {
         let held = &holder.version.schema;
-        if !held.has_contract_of(&version.schema) || proposal.find_text_among(request, vec![holder])?.is_none() {
+        if !held.has_contract_of(&version.schema) || proposal.find_among(request, vec![holder])?.is_none() {
             return Err(Refusal::IdTaken { id });
         }
-        version.schema = held.clone();
-        version.guid = holder.version.guid;
+        version.adopt(holder.version);
     }
     let mut live = request.newest_first(subject, false);
     let name = match body.version.filter(|number| *number > 0) {
@@ -154,14 +176,14 @@ fn import(
         },
     };
     match request.store.version(&name) {
-        Some(found) if found.version.id == id && !found.version.is_deleted => Ok(Decision::json(&Shown::of(found))),
+        Some(found) if found.version.id == id && !found.version.is_deleted => show(request, found),
         Some(found) if found.version.id != id => Err(Refusal::VersionTaken { name }),
         None if request.store.is_unreadable(&name) => Err(Refusal::VersionTaken { name }),
         _ => add(request, &name, &version),
     }
 }
 
-fn add(request: &RegistryRequest<'_>, name: &VersionName, version: &Version) -> Result<Decision, Refusal> {
+fn add(request: &mut RegistryRequest<'_>, name: &VersionName, version: &Version) -> Result<Decision, Refusal> {
     let store = request.store;
     let subject = &name.subject;
     let context = &subject.context;
@@ -185,7 +207,7 @@ fn add(request: &RegistryRequest<'_>, name: &VersionName, version: &Version) -> 
         records.push(Record::of_context(context));
     }
     records.push(Record::of_version(name, version, false, store.highest_id(context)));
-    Ok(Decision::json(&Shown::of(NamedVersion { name, version })).after(records))
+    Ok(show(request, NamedVersion { name, version })?.after(records))
 }
 
 pub(super) fn look_up(request: &mut RegistryRequest<'_>, subject: &Subject) -> Result<Decision, Refusal> {
@@ -199,7 +221,7 @@ pub(super) fn look_up(request: &mut RegistryRequest<'_>, subject: &Subject) -> R
     let mut found = find_registered(request, &proposal, &completed, versions.clone())?;
     if found.is_none() {
         versions.retain(|found| proposal.accepts_contract_of(&found.version.schema));
-        found = proposal.find_text_among(request, versions)?;
+        found = proposal.find_among(request, versions)?;
     }
     let sought = format!("the subject `{subject}` has no version with this schema");
     show(request, found.ok_or(Refusal::NoSchema { sought })?)

@@ -107,8 +107,12 @@ impl<'a> RegistryRequest<'a> {
             && !subject.name.starts_with(":*:")
             && context.len() <= NAME_BYTES_MAX
             && context.chars().all(is_plain);
-        if !is_valid && self.store.versions_of(subject).next().is_none() {
+        let is_new = self.store.versions_of(subject).next().is_none();
+        if is_new && !is_valid {
             return Err(Refusal::InvalidSubject);
+        }
+        if is_new && subject.context == *Context::global() && !subject.is_context() {
+            return Err(Refusal::GlobalSubject);
         }
         if self.store.stored_bytes() + bytes > STORED_BYTES_MAX {
             return Err(Refusal::Full);

@@ -1,5 +1,7 @@
 //! What a request leads to.
 
+use std::borrow::Cow;
+
 use serde::Serialize;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -7,7 +9,7 @@ use uuid::Uuid;
 use super::error::Refusal;
 use crate::{
     formats::Format,
-    store::{Metadata, NamedVersion, Record, Reference, RuleSet, Subject},
+    store::{Context, Metadata, NamedVersion, Record, Reference, RuleSet, Store, Subject},
 };
 
 /// Bytes of an error's message, which may quote what the request has sent.
@@ -100,7 +102,7 @@ pub(super) struct Shown<'a> {
     guid: Uuid,
     schema_type: Format,
     #[serde(skip_serializing_if = "<[_]>::is_empty")]
-    references: &'a [Reference],
+    references: Cow<'a, [Reference]>,
     #[serde(skip_serializing_if = "Option::is_none")]
     metadata: Option<&'a Metadata>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -108,34 +110,58 @@ pub(super) struct Shown<'a> {
     schema: &'a str,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     deleted: bool,
+    /// The subjects whose requests go to this one.
+    #[serde(skip_serializing_if = "<[_]>::is_empty")]
+    aliases: &'a [&'a Subject],
+    /// The highest id of the context.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_id: Option<i32>,
 }
 
 impl<'a> Shown<'a> {
-    pub(super) fn of(found: NamedVersion<'a>) -> Self {
+    pub(super) fn of(store: &Store, found: NamedVersion<'a>) -> Self {
         let schema = &found.version.schema;
         Self {
             subject: Some(&found.name.subject),
             version: Some(found.name.number),
             id: Some(found.version.id),
-            guid: found.version.guid,
+            guid: store.guid_of(found.version),
             schema_type: schema.format,
-            references: &schema.references,
+            references: Cow::Borrowed(&schema.references),
             metadata: schema.metadata.as_deref(),
             rule_set: schema.rule_set.as_deref(),
             schema: &schema.text,
             deleted: found.version.is_deleted,
+            aliases: &[],
+            max_id: None,
         }
     }
 
     /// Without the schema's contents.
-    pub(super) fn identity_of(found: NamedVersion<'a>) -> Self {
+    pub(super) fn identity_only(self) -> Self {
         Self {
-            references: &[],
+            references: Cow::Borrowed(&[]),
             metadata: None,
             rule_set: None,
             schema: "",
-            ..Self::of(found)
+            ..self
         }
+    }
+
+    pub(super) fn with_aliases(self, aliases: &'a [&'a Subject]) -> Self {
+        Self { aliases, ..self }
+    }
+
+    pub(super) fn with_max_id(self, max_id: Option<i32>) -> Self {
+        Self { max_id, ..self }
+    }
+
+    /// Each reference names its context, unless that is the default one. `context` is that of the version.
+    pub(super) fn with_qualified_references(mut self, context: &Context) -> Self {
+        for reference in self.references.to_mut() {
+            reference.subject = reference.target(context).subject.to_string();
+        }
+        self
     }
 
     pub(super) fn with_text(self, schema: &'a str) -> Self {

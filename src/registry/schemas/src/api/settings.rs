@@ -1,8 +1,10 @@
 //! The routes `/config` and `/mode`, of a subject or a context. Every client may read those of a
 //! context.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value, json, value::RawValue};
 
 use super::{access::Operation, error::Refusal, request::RegistryRequest, response::Decision, route::SettingRoute};
 use crate::store::{Config, Key, Mode, Record, Subject};
@@ -53,7 +55,7 @@ fn set_config(request: &RegistryRequest<'_>, subject: &Subject) -> Result<Decisi
     }
     let mut given: Map<String, Value> = request.parse_body()?;
     given.retain(|_, value| !value.is_null());
-    let mut change = read_config(&given)?;
+    let mut change = read_config(request, &given)?;
     if let Some(level) = given.get("compatibility").or(given.get("compatibilityLevel")) {
         change.level = Some(read_word(level).map_err(|given| Refusal::InvalidLevel { given })?);
         given.remove("compatibilityLevel");
@@ -78,19 +80,24 @@ fn set_config(request: &RegistryRequest<'_>, subject: &Subject) -> Result<Decisi
 }
 
 /// All but the level. Some clients send `false` or nothing for each setting that they know.
-fn read_config(given: &Map<String, Value>) -> Result<Config, Refusal> {
-    let mut known = Map::new();
+fn read_config(request: &RegistryRequest<'_>, given: &Map<String, Value>) -> Result<Config, Refusal> {
+    // Only the text has a number's digits, which become a string in metadata.
+    let mut known: BTreeMap<String, Box<RawValue>> = request.parse_body()?;
+    known.retain(|name, _| SETTINGS.contains(&name.as_str()));
     for (name, value) in given {
         let is_unset = *value == json!(false) || *value == json!("");
-        if SETTINGS.contains(&name.as_str()) {
-            known.insert(name.clone(), value.clone());
-        } else if !is_unset && !["compatibility", "compatibilityLevel"].contains(&name.as_str()) {
+        let is_level = ["compatibility", "compatibilityLevel"].contains(&name.as_str());
+        if !is_unset && !is_level && !known.contains_key(name) {
             let name = name.clone();
             return Err(Refusal::UnsupportedSetting { name });
         }
     }
-    serde_json::from_value(known.into()).map_err(|error| Refusal::Malformed {
-        reason: format!("in its body, {error}"),
+    let text = serde_json::to_string(&known).expect("all keys are strings");
+    serde_json::from_str(&text).map_err(|error| {
+        // The position is not that in the request.
+        let position = format!(" at line {} column {}", error.line(), error.column());
+        let reason = format!("in its body, {}", error.to_string().trim_end_matches(&position));
+        Refusal::Malformed { reason }
     })
 }
 
@@ -108,11 +115,18 @@ pub(super) fn mode(request: &RegistryRequest<'_>, subject: &Subject, route: Sett
             let records = (own != Some(mode)).then(|| Record::of_mode(&subject, mode));
             Ok(show(mode).after(records.into_iter().collect()))
         }
-        SettingRoute::Remove => match own {
-            Some(mode) => Ok(show(mode).after(store.tombstones(&Key::Mode(subject)))),
-            None if subject.is_context() => Ok(show(Mode::default())),
-            None => Err(Refusal::NoSubject { subject }),
-        },
+        SettingRoute::Remove if own.is_none() && !subject.is_context() => Err(Refusal::NoSubject { subject }),
+        SettingRoute::Remove => {
+            let is_recursive = request.query.recursive && subject.is_context();
+            let mut records = Vec::new();
+            for other in store.subjects_with_modes() {
+                if *other == subject || is_recursive && other.context == subject.context {
+                    request.rights.need(Operation::AlterConfigs, other)?;
+                    records.extend(store.tombstones(&Key::Mode(other.clone())));
+                }
+            }
+            Ok(show(own.unwrap_or_else(|| store.mode(&subject))).after(records))
+        }
     }
 }
 
@@ -127,7 +141,10 @@ fn read_mode(request: &RegistryRequest<'_>, subject: &Subject) -> Result<Mode, R
     let mode = read_word(&body.mode).map_err(|given| Refusal::InvalidMode { given })?;
     let store = request.store;
     let enters_import = mode == Mode::Import && store.mode(subject) != Mode::Import;
-    if enters_import && !request.query.force && store.within(subject).any(|found| !found.version.is_deleted) {
+    let mut affected = store
+        .all_versions()
+        .filter(|found| found.name.subject.is_under(subject));
+    if enters_import && !request.query.force && affected.any(|found| !found.version.is_deleted) {
         return Err(Refusal::ImportIntoSchemas);
     }
     if store.own_mode(subject).is_none() {

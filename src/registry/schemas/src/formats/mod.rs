@@ -13,7 +13,10 @@ mod work;
 
 use std::fmt::{self, Display};
 
-use millrace_values::ordered_json::Json;
+use millrace_values::{
+    avro::{check_size as check_avro_size, is_evident as is_evidently_avro},
+    ordered_json::Json,
+};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::{
@@ -84,6 +87,10 @@ impl Parsed {
             return Err(FormatError::TooLong);
         }
         budget.spend(bytes / BYTES_PER_STEP)?;
+        if format == Format::Avro && strictness == Strictness::New {
+            let texts = references.iter().map(|reference| reference.text).chain([text]);
+            check_avro_size(texts).map_err(|error| FormatError::invalid(format_args!("{error}; split the schema")))?;
+        }
         if format != Format::Protobuf
             && ["syntax", "message"]
                 .iter()
@@ -95,7 +102,15 @@ impl Parsed {
         }
         Ok(match format {
             Format::Avro => Self::Avro(avro::parse(text, references, strictness, budget)?),
-            Format::Json => Self::Json(json_schema::parse(text, references, strictness, budget)?),
+            Format::Json => {
+                let parsed = json_schema::parse(text, references, strictness, budget);
+                Self::Json(parsed.map_err(|error| match error {
+                    FormatError::Invalid { .. } if is_evidently_avro(text) => {
+                        FormatError::invalid("it is Avro, and not JSON Schema; choose the format AVRO")
+                    }
+                    other => other,
+                })?)
+            }
             Format::Protobuf => Self::Protobuf(protobuf::parse(text, references, strictness, budget)?),
         })
     }
@@ -111,9 +126,35 @@ impl Parsed {
     /// The text to store. `normalize` also sorts whatever has no meaningful order.
     pub(crate) fn print(&self, normalize: bool, budget: &mut Budget) -> Result<String, FormatError> {
         match self {
-            Self::Avro(schema) => Ok(avro::print(schema, normalize)),
+            Self::Avro(schema) => avro::print(schema, normalize),
             Self::Json(schema) => Ok(json_schema::print(schema, normalize)),
             Self::Protobuf(schema) => protobuf::print(schema, normalize, budget),
+        }
+    }
+
+    /// A text that all spellings of the schema share. It is never stored. Schemas that share it without `normalize`
+    /// also share it with.
+    pub(crate) fn normal_form(&self, normalize: bool, budget: &mut Budget) -> Result<String, FormatError> {
+        match self {
+            Self::Avro(schema) => avro::normal_form(schema, normalize),
+            Self::Json(_) => self.print(normalize, budget),
+            Self::Protobuf(schema) => protobuf::print(schema, normalize, budget),
+        }
+    }
+
+    /// Whether a client that sends this schema means `stored`. If so, both have one normal form with `normalize`.
+    pub(crate) fn finds(&self, stored: &Self, normalize: bool, budget: &mut Budget) -> Result<bool, FormatError> {
+        match (self, stored) {
+            (Self::Avro(sent), Self::Avro(stored)) if normalize => avro::finds_normalized(sent, stored),
+            _ => Ok(self.normal_form(normalize, budget)? == stored.normal_form(normalize, budget)?),
+        }
+    }
+
+    /// An Avro schema with the types of its references written out. The other formats have no such form.
+    pub(crate) fn resolve(&self) -> Result<Option<String>, FormatError> {
+        match self {
+            Self::Avro(schema) => avro::print_resolved(schema).map(Some),
+            Self::Json(_) | Self::Protobuf(_) => Ok(None),
         }
     }
 

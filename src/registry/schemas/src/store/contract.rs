@@ -4,14 +4,25 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use md5::{Digest, Md5};
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    guid::Derivation,
+    lenient::{Text, or_default},
+};
+
+/// The property in which Confluent's registry keeps a version's own number.
+const VERSION_PROPERTY: &str = "confluent:version";
+/// What a rule without a kind or a mode has.
+const DEFAULT_KIND: &str = "TRANSFORM";
+const DEFAULT_MODE: &str = "WRITEREAD";
 
 /// The first node of a set of strings, as it is allocated. It has room for 11, however few there are.
 const SET_BYTES: usize = 320;
 /// The same for a map from strings to strings or sets.
 const MAP_BYTES: usize = 640;
 
-fn set_bytes(set: &BTreeSet<String>) -> usize {
+fn set_bytes(set: &BTreeSet<Text>) -> usize {
     if set.is_empty() { 0 } else { SET_BYTES }
 }
 
@@ -19,21 +30,31 @@ fn map_bytes<V>(map: &BTreeMap<String, V>) -> usize {
     if map.is_empty() { 0 } else { MAP_BYTES }
 }
 
-/// Clients send `null` for an empty collection.
-pub(crate) fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(value: D) -> Result<T, D::Error> {
-    Option::deserialize(value).map(Option::unwrap_or_default)
+fn hash_set(digest: &mut Md5, set: &BTreeSet<Text>, derivation: Derivation) {
+    for text in derivation.ordered(set, |text| &text.0) {
+        digest.update(&text.0);
+    }
+}
+
+fn hash_map(digest: &mut Md5, map: &BTreeMap<String, Text>, derivation: Derivation) {
+    for (name, value) in derivation.ordered(map, |(name, _)| name.as_str()) {
+        digest.update(name);
+        digest.update(&value.0);
+    }
 }
 
 /// What a context's or a subject's settings can add to.
-pub(crate) trait Layered: Clone + Default + PartialEq {
+pub(crate) trait Layered: Default {
     /// Where both have a value, that of `upper` counts.
     fn cover_with(&mut self, upper: &Self);
 
-    /// From the lowest layer to the highest. An empty result is `None`.
+    /// From the lowest layer to the highest. An empty layer gives an empty result, which has another GUID than none.
     fn merge(layers: [Option<&Self>; 3]) -> Option<Self> {
-        let mut merged = Self::default();
-        layers.into_iter().flatten().for_each(|layer| merged.cover_with(layer));
-        (merged != Self::default()).then_some(merged)
+        let mut merged: Option<Self> = None;
+        for layer in layers.into_iter().flatten() {
+            merged.get_or_insert_default().cover_with(layer);
+        }
+        merged
     }
 }
 
@@ -42,12 +63,12 @@ pub(crate) trait Layered: Clone + Default + PartialEq {
 pub(crate) struct Metadata {
     /// By the path of a field.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
-    tags: BTreeMap<String, BTreeSet<String>>,
+    tags: BTreeMap<String, BTreeSet<Text>>,
     #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) properties: BTreeMap<String, String>,
+    properties: BTreeMap<String, Text>,
     /// Names of properties.
     #[serde(deserialize_with = "or_default", skip_serializing_if = "BTreeSet::is_empty")]
-    sensitive: BTreeSet<String>,
+    sensitive: BTreeSet<Text>,
 }
 
 impl Layered for Metadata {
@@ -59,19 +80,37 @@ impl Layered for Metadata {
 }
 
 impl Metadata {
+    pub(super) fn property(&self, name: &str) -> Option<&str> {
+        self.properties.get(name).map(|value| value.0.as_str())
+    }
+
+    /// Keeps the property with the version's number true, if there is one.
+    pub(crate) fn renumber(&mut self, number: i32) {
+        if let Some(value) = self.properties.get_mut(VERSION_PROPERTY) {
+            *value = Text(number.to_string());
+        }
+    }
+
+    /// Whether both say the same, apart from the version's number.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        let counts = |(name, _): &(&String, &Text)| *name != VERSION_PROPERTY;
+        let others = other.properties.iter().filter(counts);
+        self.tags == other.tags && self.sensitive == other.sensitive && self.properties.iter().filter(counts).eq(others)
+    }
+
     /// Bytes that its collections take beside their strings.
     pub(super) fn collection_bytes(&self) -> usize {
         let sets: usize = self.tags.values().chain([&self.sensitive]).map(set_bytes).sum();
         sets + map_bytes(&self.tags) + map_bytes(&self.properties)
     }
 
-    pub(super) fn hash_into(&self, digest: &mut Md5) {
-        let tags = self
-            .tags
-            .iter()
-            .flat_map(|(path, tags)| std::iter::once(path).chain(tags));
-        let properties = self.properties.iter().flat_map(|(name, value)| [name, value]);
-        (tags.chain(properties).chain(&self.sensitive)).for_each(|text| digest.update(text));
+    pub(super) fn hash_into(&self, digest: &mut Md5, derivation: Derivation) {
+        for (path, tags) in derivation.ordered(&self.tags, |(path, _)| path.as_str()) {
+            digest.update(path);
+            hash_set(digest, tags, derivation);
+        }
+        hash_map(digest, &self.properties, derivation);
+        hash_set(digest, &self.sensitive, derivation);
     }
 }
 
@@ -100,24 +139,46 @@ impl Layered for RuleSet {
 fn cover_rules(lower: &mut Vec<Rule>, upper: &[Rule]) {
     let replaced: HashSet<&str> = upper.iter().map(|rule| rule.name.as_str()).collect();
     lower.retain(|rule| !replaced.contains(rule.name.as_str()));
-    lower.extend_from_slice(upper);
+    // Clients run no rule that lacks its kind or its mode.
+    lower.extend(upper.iter().map(|rule| Rule {
+        kind: Some(rule.kind().to_owned()),
+        mode: Some(rule.mode().to_owned()),
+        ..rule.clone()
+    }));
 }
 
 impl RuleSet {
+    fn lists(&self) -> [&[Rule]; 3] {
+        [&self.migration_rules, &self.domain_rules, &self.encoding_rules]
+    }
+
+    /// `executor` is the `type` of a rule.
+    pub(crate) fn has_rule_for(&self, executor: &str) -> bool {
+        let mut rules = self.lists().into_iter().flatten();
+        rules.any(|rule| rule.executor.as_deref() == Some(executor))
+    }
+
+    /// Whether both say the same, with their defaults or without.
+    pub(super) fn is_like(&self, other: &Self) -> bool {
+        let are_alike = |(rules, others): (&[Rule], &[Rule])| {
+            rules.len() == others.len() && rules.iter().zip(others).all(|(rule, other)| rule.is_like(other))
+        };
+        self.enable_at == other.enable_at && self.lists().into_iter().zip(other.lists()).all(are_alike)
+    }
+
     /// Bytes that its collections take beside their strings.
     pub(super) fn collection_bytes(&self) -> usize {
-        let lists = [&self.migration_rules, &self.domain_rules, &self.encoding_rules];
+        let lists = self.lists();
         let of_rule = |rule: &Rule| set_bytes(&rule.tags) + map_bytes(&rule.params);
         // A list that has grown by doubling may be half empty.
         let places: usize = lists.iter().map(|rules| 2 * rules.len() * size_of::<Rule>()).sum();
         places + lists.into_iter().flatten().map(of_rule).sum::<usize>()
     }
 
-    pub(super) fn hash_into(&self, digest: &mut Md5) {
-        let rules = self.migration_rules.iter().chain(&self.domain_rules);
-        rules
-            .chain(&self.encoding_rules)
-            .for_each(|rule| rule.hash_into(digest));
+    pub(super) fn hash_into(&self, digest: &mut Md5, derivation: Derivation) {
+        for rule in self.lists().into_iter().flatten() {
+            rule.hash_into(digest, derivation);
+        }
         self.enable_at.iter().for_each(|text| digest.update(text));
     }
 }
@@ -135,9 +196,9 @@ struct Rule {
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     executor: Option<String>,
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "BTreeSet::is_empty")]
-    tags: BTreeSet<String>,
+    tags: BTreeSet<Text>,
     #[serde(default, deserialize_with = "or_default", skip_serializing_if = "BTreeMap::is_empty")]
-    params: BTreeMap<String, String>,
+    params: BTreeMap<String, Text>,
     #[serde(skip_serializing_if = "Option::is_none")]
     expr: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -149,14 +210,43 @@ struct Rule {
 }
 
 impl Rule {
-    fn hash_into(&self, digest: &mut Md5) {
-        let head = [&self.doc, &self.kind, &self.mode, &self.executor]
-            .into_iter()
-            .flatten();
-        let params = self.params.iter().flat_map(|(name, value)| [name, value]);
-        let tail = [&self.expr, &self.on_success, &self.on_failure].into_iter().flatten();
+    fn kind(&self) -> &str {
+        self.kind.as_deref().unwrap_or(DEFAULT_KIND)
+    }
+
+    fn mode(&self) -> &str {
+        self.mode.as_deref().unwrap_or(DEFAULT_MODE)
+    }
+
+    fn is_like(&self, other: &Self) -> bool {
+        self.name == other.name
+            && self.doc == other.doc
+            && self.kind() == other.kind()
+            && self.mode() == other.mode()
+            && self.executor == other.executor
+            && self.tags == other.tags
+            && self.params == other.params
+            && self.expr == other.expr
+            && self.on_success == other.on_success
+            && self.on_failure == other.on_failure
+            && self.disabled == other.disabled
+    }
+
+    fn hash_into(&self, digest: &mut Md5, derivation: Derivation) {
         digest.update(&self.name);
-        (head.chain(&self.tags).chain(params).chain(tail)).for_each(|text| digest.update(text));
-        digest.update([u8::from(self.disabled)]);
+        self.doc.iter().for_each(|text| digest.update(text));
+        let kind_and_mode = match derivation {
+            Derivation::Current => [Some(self.kind()), Some(self.mode())],
+            Derivation::Early => [self.kind.as_deref(), self.mode.as_deref()],
+        };
+        kind_and_mode.into_iter().flatten().for_each(|text| digest.update(text));
+        self.executor.iter().for_each(|text| digest.update(text));
+        hash_set(digest, &self.tags, derivation);
+        hash_map(digest, &self.params, derivation);
+        let actions = [&self.expr, &self.on_success, &self.on_failure];
+        actions.into_iter().flatten().for_each(|text| digest.update(text));
+        if self.disabled || derivation == Derivation::Early {
+            digest.update([u8::from(self.disabled)]);
+        }
     }
 }

@@ -4,10 +4,14 @@
 //! - Records are applied in the order of their offsets.
 //! - The indexes have exactly the entries of the stored versions.
 //! - A context's highest id never falls, and is at least the id of each of its versions.
-//! - A log gives the same state before and after compaction, if its tombstones are kept.
+//! - The versions that an id names without a subject have one text.
+//! - A log gives the same state before and after compaction, if its tombstones are kept. The exception is an id that
+//!   another registry has given out twice, if that registry has then rewritten or removed the earlier version.
 
 mod contract;
+mod guid;
 mod index;
+mod lenient;
 mod records;
 mod schema;
 mod settings;
@@ -23,7 +27,9 @@ use uuid::Uuid;
 use self::index::Index;
 pub use self::records::{HIGHEST_ID_HEADER, Record, SkippedRecord};
 pub(crate) use self::{
-    contract::{Layered, Metadata, RuleSet, or_default},
+    contract::{Layered, Metadata, RuleSet},
+    guid::Guids,
+    lenient::{optional_number, or_default},
     records::Key,
     schema::{Reference, Schema, Version},
     settings::{Config, Mode},
@@ -53,6 +59,8 @@ pub struct Standing {
     pub id_min: i32,
     /// The log follows that of another registry, which may have more.
     pub is_copy: bool,
+    /// The feature level is below 25, so responses name schemas by the GUIDs that all nodes know.
+    pub has_early_guids: bool,
 }
 
 /// All subjects, versions and settings, as of one offset of the log.
@@ -64,6 +72,8 @@ pub struct Store {
     /// Versions whose values only another registry can read. Their keys are not written over.
     unreadable: BTreeSet<VersionName>,
     by_id: Index<IdInContext>,
+    /// The versions that [repeat an id](Version::repeats_id), which `by_id` lacks.
+    by_repeated_id: Index<IdInContext>,
     by_guid: Index<Uuid>,
     by_reference: Index<VersionName>,
     highest_ids: BTreeMap<Context, i32>,
@@ -119,7 +129,7 @@ impl Store {
     /// Applies a committed record.
     ///
     /// # Errors
-    /// [`SkippedRecord`] if the record cannot be read. The store has moved past it.
+    /// [`SkippedRecord`] if the record cannot be read, or repeats an id. The store has moved past it.
     ///
     /// # Panics
     /// If `offset` is below [`Self::log_end`].
@@ -137,7 +147,7 @@ impl Store {
             Key::Schema(name) => {
                 let ids = record.highest_id.into_iter().chain(value.and_then(records::read_id));
                 ids.for_each(|id| self.raise_highest_id(&name.subject.context, id));
-                self.set_version(name, value)
+                self.set_version(name, record)
             }
             Key::Config(subject) => self.set_config(subject, value),
             Key::Mode(subject) => self.set_mode(subject, value),
@@ -172,20 +182,32 @@ impl Store {
         *highest = id.max(*highest);
     }
 
-    fn set_version(&mut self, name: VersionName, value: Option<&[u8]>) -> Result<(), SkippedRecord> {
+    fn set_version(&mut self, name: VersionName, record: &Record) -> Result<(), SkippedRecord> {
         self.remove_version(&name);
-        let Some(value) = value else { return Ok(()) };
+        let Some(value) = &record.value else { return Ok(()) };
         let mut version = records::read_version(value).inspect_err(|_| _ = self.unreadable.insert(name.clone()))?;
         assert!(version.id <= self.highest_id(&name.subject.context), "{name}");
-        if let Some(equal) = self.with_guid(version.guid).next()
+        if let Some(equal) = self.with_guid(version.guids.current).next()
             && equal.version.schema == version.schema
         {
             version.schema = equal.version.schema.clone();
         }
+        let holder = self.with_id(&name.subject.context, version.id).next();
+        let holder = holder.filter(|holder| holder.version.schema.text != version.schema.text);
+        version.repeats_id = holder.is_some();
+        // Confluent's registry ignores such a record. Here it stays readable, since records and references may name
+        // it. A record of this registry's own, which has the highest id, counts as it was confirmed.
+        let is_foreign = record.highest_id.is_none();
+        let skipped = holder.filter(|_| is_foreign).map(|holder| SkippedRecord::RepeatedId {
+            id: version.id,
+            version: name.to_string(),
+            holder: holder.name.to_string(),
+        });
+        version.is_deleted |= skipped.is_some();
         self.index(&name, &version, true);
         self.stored_bytes += version.weight(&name.subject);
         self.versions.insert(name, version);
-        Ok(())
+        skipped.map_or(Ok(()), Err)
     }
 
     fn remove_version(&mut self, name: &VersionName) {
@@ -202,10 +224,17 @@ impl Store {
             id: version.id,
             context: context.clone(),
         };
-        self.by_id.set(id, name, is_present);
-        self.by_guid.set(version.guid, name, is_present);
-        // The GUID that another registry has stored may differ from the one that a registration derives.
-        self.by_guid.set(version.schema.guid(), name, is_present);
+        if version.repeats_id {
+            self.by_repeated_id.set(id, name, is_present);
+        } else {
+            self.by_id.set(id, name, is_present);
+        }
+        // A GUID that a record states may differ from those that a registration derives.
+        for guids in [version.guids, Guids::derived_from(&version.schema)] {
+            for guid in guids.both() {
+                self.by_guid.set(guid, name, is_present);
+            }
+        }
         for reference in &version.schema.references {
             self.by_reference.set(reference.target(context), name, is_present);
         }
@@ -281,16 +310,40 @@ impl Store {
             .map(|name| self.indexed(name))
     }
 
+    /// Those that have the id after another schema.
+    pub(crate) fn repeating_id(&self, context: &Context, id: i32) -> impl Iterator<Item = NamedVersion<'_>> + use<'_> {
+        let context = context.clone();
+        let names = self.by_repeated_id.get(IdInContext { id, context });
+        names.map(|name| self.indexed(name))
+    }
+
+    /// Those that the id names together with their subjects.
+    pub(crate) fn carrying_id(&self, context: &Context, id: i32) -> impl Iterator<Item = NamedVersion<'_>> + use<'_> {
+        self.with_id(context, id).chain(self.repeating_id(context, id))
+    }
+
+    /// The GUID by which responses name the version.
+    pub(crate) fn guid_of(&self, version: &Version) -> Uuid {
+        if self.standing.has_early_guids {
+            version.guids.early
+        } else {
+            version.guids.current
+        }
+    }
+
     /// Those that have the GUID, or would derive it.
     pub(crate) fn with_guid(&self, guid: Uuid) -> impl Iterator<Item = NamedVersion<'_>> {
         self.by_guid.get(guid).map(|name| self.indexed(name))
     }
 
-    /// Those that have the GUID. Without any, those that would derive it.
+    /// Those that have the GUID, and then those that have had it early. Without any, those that would derive it.
     pub(crate) fn named_by_guid(&self, guid: Uuid) -> impl Iterator<Item = NamedVersion<'_>> {
-        let has_it = move |found: &NamedVersion<'_>| found.version.guid == guid;
+        let has_it = move |found: &NamedVersion<'_>| found.version.guids.both().contains(&guid);
+        let is_current = move |found: &NamedVersion<'_>| found.version.guids.current == guid;
         let is_held = self.with_guid(guid).any(|found| has_it(&found));
-        self.with_guid(guid).filter(move |found| !is_held || has_it(found))
+        let is_other = move |found: &NamedVersion<'_>| !is_current(found) && (!is_held || has_it(found));
+        let current = self.with_guid(guid).filter(is_current);
+        current.chain(self.with_guid(guid).filter(is_other))
     }
 
     pub(crate) fn referring_to(&self, target: &VersionName) -> impl Iterator<Item = NamedVersion<'_>> + use<'_> {
@@ -339,16 +392,24 @@ impl Store {
             .unwrap_or_else(|| subject.clone())
     }
 
-    /// With what the subject inherits from its context. No context inherits from another.
+    /// The subjects that are aliases.
+    pub(crate) fn aliases(&self) -> impl Iterator<Item = &Subject> {
+        self.configs
+            .keys()
+            .filter(|subject| self.follow_alias(subject) != **subject)
+    }
+
+    /// With what the subject inherits from its context, and that from the global one.
     pub(crate) fn config(&self, subject: &Subject) -> Config {
-        let own = self.own_config(subject).cloned().unwrap_or_default();
-        let mut inherited = self
-            .own_config(&subject.context.subject(""))
-            .cloned()
-            .unwrap_or_default();
+        let own = |subject: &Subject| self.own_config(subject).cloned().unwrap_or_default();
+        let mut inherited = own(&subject.context.subject("")).or(own(&Context::global().subject("")));
         inherited.alias = None;
         inherited.level.get_or_insert_default();
-        own.or(inherited)
+        own(subject).or(inherited)
+    }
+
+    pub(crate) fn subjects_with_modes(&self) -> impl Iterator<Item = &Subject> {
+        self.modes.keys()
     }
 
     pub(crate) fn own_mode(&self, subject: &Subject) -> Option<Mode> {
@@ -358,10 +419,11 @@ impl Store {
     pub(crate) fn mode(&self, subject: &Subject) -> Mode {
         let of_context = self.own_mode(&subject.context.subject(""));
         let of_registry = self.own_mode(&Context::default().subject(""));
-        if [of_context, of_registry].contains(&Some(Mode::ReadOnlyOverride)) {
+        let of_all = self.own_mode(&Context::global().subject(""));
+        if [of_context, of_registry, of_all].contains(&Some(Mode::ReadOnlyOverride)) {
             return Mode::ReadOnlyOverride;
         }
-        self.own_mode(subject).or(of_context).unwrap_or_default()
+        self.own_mode(subject).or(of_context).or(of_all).unwrap_or_default()
     }
 
     /// One for each spelling of the key.

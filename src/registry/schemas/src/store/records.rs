@@ -3,13 +3,16 @@
 
 use std::borrow::Cow;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::json;
 use thiserror::Error;
 use uuid::Uuid;
 
 use super::{
-    contract::{Layered, Metadata, RuleSet, or_default},
+    contract::{Metadata, RuleSet},
+    guid::Guids,
+    lenient::or_default,
     schema::{Reference, Schema, Version},
     settings::{Config, Mode},
     subject::{Context, Subject, VersionName},
@@ -39,7 +42,7 @@ impl Record {
     }
 }
 
-/// Why a record of the log has no effect.
+/// Why a record of the log does not have the effect that its writer has meant.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum SkippedRecord {
     /// The key is of a kind that only another registry knows, or is malformed.
@@ -53,6 +56,19 @@ pub enum SkippedRecord {
     UnreadableValue {
         /// The parser's message.
         reason: String,
+    },
+    /// Another registry has given out an id twice, as two leaders do.
+    #[error(
+        "{version} repeats the id {id} of {holder}, which is another schema, and so counts as deleted; register it \
+         again if it is needed"
+    )]
+    RepeatedId {
+        /// The id.
+        id: i32,
+        /// The version of the record.
+        version: String,
+        /// A version that has had the id before.
+        holder: String,
     },
 }
 
@@ -173,6 +189,9 @@ struct VersionJson<'a> {
     id: i32,
     #[serde(skip_serializing_if = "Option::is_none")]
     guid: Option<Uuid>,
+    /// The GUID as Confluent's registry states it, in Base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    md5: Option<String>,
     /// Absent for Avro.
     #[serde(skip_serializing_if = "Option::is_none")]
     schema_type: Option<Format>,
@@ -193,11 +212,16 @@ pub(super) fn read_version(value: &[u8]) -> Result<Version, SkippedRecord> {
         format: json.schema_type.unwrap_or_default(),
         text: json.schema.into_owned(),
         references: json.references,
-        metadata: Metadata::merge([None, json.metadata.as_deref(), None]).map(Box::new),
-        rule_set: RuleSet::merge([None, json.rule_set.as_deref(), None]).map(Box::new),
+        metadata: json.metadata,
+        rule_set: json.rule_set,
     };
     let mut version = Version::new(json.id, schema);
-    version.guid = json.guid.unwrap_or(version.guid);
+    let md5 = json.md5.and_then(|md5| BASE64_STANDARD.decode(md5).ok());
+    if let Some(guid) = json.guid {
+        version.guids = Guids::stated(guid);
+    } else if let Some(guid) = md5.and_then(|md5| Uuid::from_slice(&md5).ok()) {
+        version.guids.current = guid;
+    }
     version.is_deleted = json.deleted;
     Ok(version)
 }
@@ -245,12 +269,15 @@ impl Record {
 
     pub(crate) fn of_version(name: &VersionName, version: &Version, is_deleted: bool, highest_id: i32) -> Self {
         let schema = &version.schema;
+        let derived = Guids::derived_from(schema);
+        let Guids { current, early } = version.guids;
         let value = VersionJson {
             subject: name.subject.to_string(),
             version: name.number,
             id: version.id,
             // Some registries stop at a member that they do not know.
-            guid: Some(version.guid).filter(|guid| *guid != schema.guid()),
+            guid: (early != derived.early).then_some(early),
+            md5: (current != derived.current).then(|| BASE64_STANDARD.encode(current)),
             schema_type: Some(schema.format).filter(|format| *format != Format::Avro),
             references: schema.references.clone(),
             metadata: schema.metadata.clone(),

@@ -2,12 +2,12 @@
 
 use std::sync::{Arc, OnceLock};
 
-use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
-use uuid::Uuid;
 
 use super::{
     contract::{Metadata, RuleSet},
+    guid::Guids,
+    lenient,
     subject::{Context, Subject, VersionName},
 };
 use crate::formats::Format;
@@ -25,10 +25,11 @@ pub(crate) struct Schema {
     pub(crate) rule_set: Option<Box<RuleSet>>,
 }
 
-#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct Reference {
     pub(crate) name: String,
     pub(crate) subject: String,
+    #[serde(deserialize_with = "lenient::number")]
     pub(crate) version: i32,
 }
 
@@ -40,28 +41,35 @@ impl Reference {
 }
 
 impl Schema {
-    /// The MD5 of all parts. Two schemas can be made to share it, so it does not prove that they are
-    /// equal.
-    pub(crate) fn guid(&self) -> Uuid {
-        let mut digest = Md5::new();
-        digest.update(&self.text);
-        for reference in &self.references {
-            digest.update(&reference.name);
-            digest.update(&reference.subject);
-            digest.update(reference.version.to_be_bytes());
-        }
-        self.metadata
-            .iter()
-            .for_each(|metadata| metadata.hash_into(&mut digest));
-        self.rule_set
-            .iter()
-            .for_each(|rule_set| rule_set.hash_into(&mut digest));
-        Uuid::from_bytes(digest.finalize().into())
+    /// A property of its metadata.
+    pub(crate) fn property(&self, name: &str) -> Option<&str> {
+        self.metadata.as_ref()?.property(name)
     }
 
-    /// Whether both have the same metadata and rules.
+    /// Empty metadata is like none.
+    pub(crate) fn has_metadata_of(&self, other: &Self) -> bool {
+        let none = Metadata::default();
+        let metadata = self.metadata.as_deref().unwrap_or(&none);
+        metadata.is_like(other.metadata.as_deref().unwrap_or(&none))
+    }
+
+    /// An empty rule set is like none.
+    pub(crate) fn has_rules_of(&self, other: &Self) -> bool {
+        let none = RuleSet::default();
+        let rule_set = self.rule_set.as_deref().unwrap_or(&none);
+        rule_set.is_like(other.rule_set.as_deref().unwrap_or(&none))
+    }
+
     pub(crate) fn has_contract_of(&self, other: &Self) -> bool {
-        self.metadata == other.metadata && self.rule_set == other.rule_set
+        self.has_metadata_of(other) && self.has_rules_of(other)
+    }
+
+    /// Whether a client could use either in place of the other.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        self.format == other.format
+            && self.text == other.text
+            && self.references == other.references
+            && self.has_contract_of(other)
     }
 
     /// Estimated bytes of its strings, by which a schema and a list of schemas are limited.
@@ -82,12 +90,14 @@ pub(super) fn weight_of(value: &impl Serialize) -> usize {
 #[derive(Debug)]
 pub(crate) struct Version {
     pub(crate) id: i32,
-    /// That of the schema, unless another registry has stored its own.
-    pub(crate) guid: Uuid,
+    /// Those of the schema, unless the record states one.
+    pub(crate) guids: Guids,
+    /// Another schema had the id first, so the id names this one only together with its subject.
+    pub(crate) repeats_id: bool,
     pub(crate) schema: Arc<Schema>,
     /// A softly deleted version is still served by its id.
     pub(crate) is_deleted: bool,
-    /// Caches the MD5 of the normalized text, which is `None` if the text cannot be parsed.
+    /// Caches the MD5 of the normal form, which is `None` if the text cannot be parsed.
     pub(crate) normalized_digest: OnceLock<Option<[u8; 16]>>,
     /// The digest of a request's schema that was printed as this text. Each client sends its schema when it starts.
     pub(crate) sent_as: OnceLock<[u8; 32]>,
@@ -97,12 +107,19 @@ impl Version {
     pub(crate) fn new(id: i32, schema: Schema) -> Self {
         Self {
             id,
-            guid: schema.guid(),
+            guids: Guids::derived_from(&schema),
+            repeats_id: false,
             schema: Arc::new(schema),
             is_deleted: false,
             normalized_digest: OnceLock::new(),
             sent_as: OnceLock::new(),
         }
+    }
+
+    /// Takes the schema of a like version as that is stored, and so its GUIDs.
+    pub(crate) fn adopt(&mut self, like: &Self) {
+        self.schema = Arc::clone(&like.schema);
+        self.guids = like.guids;
     }
 
     /// Estimated bytes of memory, with the entries of the store's indexes.
@@ -113,6 +130,6 @@ impl Version {
         let rule_set = schema.rule_set.as_deref().map_or(0, RuleSet::collection_bytes);
         // The allocator rounds a length up, by an eighth on average.
         let rounding = schema.text.len() / 8;
-        6 * ELEMENT_BYTES + names + schema.weight() + metadata + rule_set + rounding
+        7 * ELEMENT_BYTES + names + schema.weight() + metadata + rule_set + rounding
     }
 }

@@ -47,7 +47,7 @@ pub(crate) enum Mode {
     #[default]
     ReadWrite,
     ReadOnly,
-    /// Of a context: no subject's own mode counts. Of the default context: no context's either.
+    /// Of a context: no subject's own mode counts. Of the default or the global one: no context's either.
     #[serde(rename = "READONLY_OVERRIDE")]
     ReadOnlyOverride,
     /// Registrations bring their ids, and are not checked for compatibility.

@@ -8,6 +8,7 @@ use std::{
 use serde::{Serialize, Serializer};
 
 static DEFAULT_CONTEXT: LazyLock<Context> = LazyLock::new(|| Context(".".into()));
+static GLOBAL_CONTEXT: LazyLock<Context> = LazyLock::new(|| Context(".__GLOBAL".into()));
 
 /// A part of the registry with its own subjects, ids and settings. Its name begins with a dot.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -24,6 +25,11 @@ impl Context {
     pub(crate) fn named(name: &str) -> Self {
         let name = name.trim_matches(':');
         Self(format!(".{}", name.strip_prefix('.').unwrap_or(name)).into())
+    }
+
+    /// It has only settings, which all other contexts inherit.
+    pub(crate) fn global() -> &'static Self {
+        &GLOBAL_CONTEXT
     }
 
     pub(crate) fn name(&self) -> &str {
@@ -61,6 +67,11 @@ impl Subject {
 
     pub(crate) fn is_context(&self) -> bool {
         self.name.is_empty()
+    }
+
+    /// Whether this is `scope`, or inherits its settings.
+    pub(crate) fn is_under(&self, scope: &Self) -> bool {
+        self == scope || scope.is_context() && [&self.context, Context::global()].contains(&&scope.context)
     }
 
     /// The topic whose rights the subject has.

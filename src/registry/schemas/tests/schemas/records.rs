@@ -7,6 +7,7 @@ use crate::registry::{Registry, body, numbered, proto, referring, with};
 
 /// A line has a key, a value and the highest id, with tabs between them. A dash stands for none.
 const LEVEL_21: &str = include_str!("golden/records_21.txt");
+const LEVEL_25: &str = include_str!("golden/records_25.txt");
 
 fn line_of(record: &Record) -> String {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).expect("JSON");
@@ -48,6 +49,7 @@ fn the_records_of_level_21_are_written_and_read_as_they_were() {
     registry.send("PUT /config/gone", &json!({ "normalize": true }));
     registry.ask("DELETE /subjects/:.test:click/versions/1");
     registry.ask("DELETE /subjects/gone");
+    registry.ask("DELETE /config/gone");
     registry.ask("DELETE /subjects/gone?permanent=true");
     assert_eq!(registry.log.iter().map(line_of).collect::<String>(), LEVEL_21);
 
@@ -62,6 +64,21 @@ fn the_records_of_level_21_are_written_and_read_as_they_were() {
         assert_eq!(loaded.ask(request), registry.ask(request));
     }
     assert_eq!(loaded.register("new", &numbered(2)), 4);
+}
+
+#[test]
+fn the_records_of_level_25_keep_empty_metadata_and_state_a_guid_for_both_registries() {
+    let mut registry = Registry::default();
+    let described = |properties: Value| with(numbered(1), "metadata", json!({ "properties": properties }));
+    registry.register("empty", &described(json!({})));
+    registry.register("twin", &described(json!({ "": "" })));
+    let rules = json!({ "domainRules": [{ "name": "r", "type": "CEL" }] });
+    registry.register("ruled", &with(numbered(1), "ruleSet", rules));
+    assert_eq!(registry.log.iter().map(line_of).collect::<String>(), LEVEL_25);
+
+    let (mut loaded, skipped) = load(LEVEL_25);
+    assert_eq!(skipped, 0);
+    assert_eq!(loaded.ask("GET /schemas"), registry.ask("GET /schemas"));
 }
 
 #[test]

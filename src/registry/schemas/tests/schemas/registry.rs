@@ -1,6 +1,6 @@
 //! A store with its log, and the schemas that several tests use.
 
-use millrace_schemas::{Access, Call, Record, Store, Unrestricted};
+use millrace_schemas::{Access, Call, Record, SkippedRecord, Store, Unrestricted};
 use serde_json::{Value, json};
 
 #[derive(Default)]
@@ -10,6 +10,20 @@ pub(crate) struct Registry {
 }
 
 impl Registry {
+    /// Appends the record of a version as another registry writes it. `stored` needs a subject and an id.
+    pub(crate) fn inherit(&mut self, stored: &Value) -> Result<(), SkippedRecord> {
+        let subject = &stored["subject"];
+        let number = stored["version"].as_i64().unwrap_or(1);
+        let key = format!(r#"{{"keytype":"SCHEMA","subject":{subject},"version":{number},"magic":1}}"#);
+        self.append(Record::new(key.into(), Some(stored.to_string().into()), None))
+    }
+
+    pub(crate) fn append(&mut self, record: Record) -> Result<(), SkippedRecord> {
+        let applied = self.store.apply(self.store.log_end(), &record);
+        self.log.push(record);
+        applied
+    }
+
     /// `request` is a method and a target. The error is the response's body.
     pub(crate) fn call_as(&mut self, access: &dyn Access, request: &str, body: &Value) -> Result<Value, Value> {
         let (method, target) = request.split_once(' ').expect("a method and a target");

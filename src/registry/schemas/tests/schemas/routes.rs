@@ -174,6 +174,86 @@ fn a_subject_inherits_its_settings_and_can_be_an_alias() {
 }
 
 #[test]
+fn every_context_inherits_from_the_global_one() {
+    let mut registry = Registry::default();
+    let total = record(json!([{ "name": "total", "type": "int" }]));
+    let without = record(json!([]));
+    registry.send("PUT /config/:.__GLOBAL:", &json!({ "compatibility": "FULL" }));
+    registry.send("PUT /config/:.lax:", &json!({ "compatibility": "BACKWARD" }));
+    for subject in ["a", ":.test:a", ":.lax:a"] {
+        registry.register(subject, &total);
+    }
+    registry.reject("a", &without, 40901);
+    registry.reject(":.test:a", &without, 40901);
+    registry.register(":.lax:a", &without);
+    assert!(registry.reject(":.__GLOBAL:a", &total, 42208).contains("only settings"));
+    assert_eq!(
+        registry.refusal("PUT /mode/:.__GLOBAL:", &json!({ "mode": "IMPORT" })),
+        42205
+    );
+
+    registry.send("PUT /mode/:.lax:", &json!({ "mode": "READWRITE" }));
+    registry.send("PUT /mode/:.__GLOBAL:", &json!({ "mode": "READONLY" }));
+    registry.reject("b", &total, 42205);
+    registry.reject(":.test:b", &total, 42205);
+    registry.register(":.lax:b", &total);
+    registry.send("PUT /mode/:.__GLOBAL:", &json!({ "mode": "READONLY_OVERRIDE" }));
+    registry.reject(":.lax:c", &total, 42205);
+    registry.ask("DELETE /mode/:.__GLOBAL:");
+    registry.register("b", &total);
+}
+
+#[test]
+fn settings_stay_until_the_last_version_is_removed() {
+    for deletions in [
+        &["", "?permanent=true"][..],
+        &["", "/versions/1?permanent=true", "/versions/2?permanent=true"],
+        &[
+            "/versions/1",
+            "/versions/1?permanent=true",
+            "/versions/2",
+            "?permanent=true",
+        ],
+    ] {
+        let mut registry = Registry::default();
+        registry.send("PUT /config/a", &json!({ "compatibility": "FULL_TRANSITIVE" }));
+        registry.send("PUT /mode/a", &json!({ "mode": "READWRITE" }));
+        registry.register("a", &numbered(1));
+        registry.register("a", &numbered(2));
+        for deletion in deletions {
+            assert_eq!(registry.ask("GET /config/a")["compatibilityLevel"], "FULL_TRANSITIVE");
+            assert_eq!(registry.ask("GET /mode/a")["mode"], "READWRITE");
+            registry.ask(&format!("DELETE /subjects/a{deletion}"));
+        }
+        assert_eq!(registry.refusal("GET /config/a", NONE), 40408);
+        assert_eq!(registry.refusal("GET /mode/a", NONE), 40409);
+        assert_eq!(registry.store.stored_bytes(), 0);
+    }
+}
+
+#[test]
+fn a_version_is_compared_only_with_its_compatibility_group() {
+    let mut registry = Registry::default();
+    let in_group = |kind: &str, properties: Value| {
+        with(
+            body("AVRO", json!(kind)),
+            "metadata",
+            json!({ "properties": properties }),
+        )
+    };
+    registry.send("PUT /config/a", &json!({ "compatibilityGroup": "major" }));
+    registry.register("a", &in_group("int", json!({})));
+    registry.register("a", &in_group("string", json!({ "major": "2" })));
+    registry.reject("a", &in_group("long", json!({ "major": "2" })), 40901);
+    assert!(
+        registry
+            .reject("a", &in_group("bytes", json!({})), 40901)
+            .contains("version 1")
+    );
+    registry.register("a", &in_group("long", json!({})));
+}
+
+#[test]
 fn after_a_loss_new_ids_begin_at_the_minimum_and_a_copy_calls_no_new_id_unknown() {
     let mut registry = Registry::default();
     registry.register("gone", &numbered(1));

@@ -6,11 +6,15 @@
 
 mod compare;
 mod defaults;
+mod normalize;
 mod print;
 
 pub(super) use millrace_values::avro::types::Schema;
 
-pub(super) use self::{compare::compare, print::print};
+pub(super) use self::{
+    compare::compare,
+    print::{finds_normalized, normal_form, print, print_resolved},
+};
 use super::{Budget, FormatError, Referenced, Strictness};
 
 /// Each of `references` uses only the names of those before it.
