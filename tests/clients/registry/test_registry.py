@@ -125,6 +125,31 @@ def test_the_commands_register_check_show_and_compare(broker, tmp_path):
     assert "not found" in run(broker, "schema", "show", "missing", code=1)
 
 
+UNIT = {"type": "enum", "name": "Unit", "symbols": ["KG"]}
+
+
+@pytest.mark.parametrize(("text", "kind"), [
+    (json.dumps(UNIT), "AVRO"),
+    (json.dumps(["null", UNIT]), "AVRO"),
+    (json.dumps({"type": "array", "items": UNIT}), "AVRO"),
+    ('"string"', "AVRO"),
+    ('// A comment, which Avro allows.\n{"type": "map", "values": "long"}', "AVRO"),
+    (json.dumps({"type": "array", "items": [{"type": "string"}]}), "JSON"),
+    (json.dumps({"type": "string"}), "JSON"),
+])
+def test_a_json_file_is_registered_in_the_format_that_it_has(broker, tmp_path, text, kind):
+    file = tmp_path / "schema.json"
+    file.write_text(text)
+    assert shown(broker, "schema", "register", str(tmp_path), file)["format"] == kind
+
+
+def test_the_registry_names_its_cluster_and_version(broker):
+    cluster_id = Producer({"bootstrap.servers": broker.bootstrap}).list_topics(timeout=30).cluster_id
+    assert broker.registry.get("/v1/metadata/id")["scope"]["clusters"]["kafka-cluster"] == cluster_id
+    assert broker.registry.get("/v1/metadata/version")["version"].encode() in millrace("--version")[0].split()
+    assert broker.registry.refusal("GET", "/v1/metadata/other")[0] == 404
+
+
 def test_the_console_shows_versions_and_their_changes_as_text(broker):
     subject = urllib.parse.quote(MARKUP)
     broker.registry.register(subject, {"schema": json.dumps(order({"name": "gone", "type": "int"}))})

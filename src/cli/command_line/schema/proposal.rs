@@ -9,6 +9,7 @@ use clap::ValueEnum;
 use millrace_broker::kafka::schemas::mailbox::{ApiRequest, subject_path};
 use millrace_client::requests::{ClientError, terminal::escaped};
 use millrace_net::text;
+use millrace_values::avro;
 use serde::Serialize;
 use serde_json::json;
 
@@ -113,7 +114,7 @@ impl Proposal {
                 Err(self.refused("this is a request for the registry's API; give a file with only the schema"))
             }
             // Avro's schemas are often saved as .json too.
-            Some("json") if json["type"] == "record" => Ok(Format::Avro),
+            Some("json") if avro::is_evident(schema) => Ok(Format::Avro),
             Some("json") => Ok(Format::Json),
             _ => Err(self.refused("the name does not show the format; add --format avro, protobuf or json")),
         }
