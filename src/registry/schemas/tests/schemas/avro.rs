@@ -260,7 +260,14 @@ fn the_largest_schemas_that_are_accepted_can_be_decoded() {
 fn avro_that_is_sent_as_json_schema_is_named() {
     let unit = json!({ "type": "enum", "name": "Unit", "symbols": ["KG"] });
     let list = json!({ "type": "array", "items": "long" });
-    for schema in [json!(["null", unit]), unit, list, json!({ "type": "long" })] {
+    let in_capitals = json!({ "type": "Record", "name": "R", "fields": [] });
+    for schema in [
+        json!(["null", unit]),
+        unit,
+        list,
+        in_capitals,
+        json!({ "type": "long" }),
+    ] {
         let message = Registry::default().reject("s", &body("JSON", schema), 42201);
         assert!(message.contains("choose the format AVRO"), "{message}");
     }

@@ -85,9 +85,13 @@ fn is_evident_type(json: &Json) -> bool {
     };
     match attributes.get("type").and_then(Json::as_str) {
         Some("record" | "error" | "enum" | "fixed" | "map" | "int" | "long" | "float" | "double" | "bytes") => true,
-        Some("array") => attributes.get("items").is_some_and(is_evident_type),
         Some("string") => attributes.contains_key("logicalType"),
-        _ => false,
+        Some("object" | "number" | "integer" | "boolean" | "null") | None => false,
+        // An array, or a misspelt type.
+        Some(_) => {
+            let is_named = ["fields", "symbols"].iter().any(|name| attributes.contains_key(*name));
+            is_named || attributes.get("items").is_some_and(is_evident_type)
+        }
     }
 }
 
