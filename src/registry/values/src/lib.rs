@@ -26,7 +26,7 @@ mod protobuf;
 mod registry;
 mod subject;
 
-pub use self::protobuf::{Tokens as ProtobufTokens, built_in_file, measure_descriptor};
+pub use self::protobuf::{Tokens as ProtobufTokens, built_in_file, load_protobuf_text, measure_descriptor};
 pub use self::{
     cache::{Cache, Loaded},
     decoder::{Decoder, ValueType},

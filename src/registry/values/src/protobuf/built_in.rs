@@ -1,5 +1,5 @@
 //! The files that clients import without registering them: Protobuf's well-known types, Google's
-//! common types and Confluent's decimal.
+//! common types, and Confluent's types and options.
 
 use prost_reflect::{DescriptorPool, prost_types::FileDescriptorProto};
 
@@ -81,6 +81,17 @@ const COMMON: [(&str, &str); 16] = [
     ),
 ];
 const DECIMAL: &str = "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }";
+const VARIANT: &str = "message Variant { bytes metadata = 1; bytes value = 2; }";
+/// The options with which Confluent's clients tag fields. It leaves out the import of `descriptor.proto`, which the
+/// registry always knows, and which would add some 300 declarations to a decoder.
+const META: &str = "
+    message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; repeated Rule rules = 4; }
+    message Rule { string name = 1; string doc = 2; string expr = 3; string sql = 4; }
+    extend google.protobuf.FileOptions { Meta file_meta = 1088; }
+    extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
+    extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
+    extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
+    extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }";
 
 /// The built-in file that an import of `path` names.
 pub fn file(path: &str) -> Option<FileDescriptorProto> {
@@ -91,6 +102,8 @@ pub fn file(path: &str) -> Option<FileDescriptorProto> {
         }
         ("google/type", name) => ("google.type", COMMON.iter().find(|(known, _)| *known == name)?.1),
         ("confluent/type" | "confluent/types", "decimal") => ("confluent.type", DECIMAL),
+        ("confluent/type", "variant") => ("confluent.type", VARIANT),
+        ("confluent", "meta") => ("confluent", META),
         _ => return None,
     };
     let source = format!("syntax = 'proto3'; package {package}; {declarations}");

@@ -11,6 +11,7 @@ use prost_reflect::{
 
 use super::{
     measure,
+    outline::{name_of_value, value_named},
     value::{DURATION_SECONDS_MAX, TIMES, UNKNOWN, WellKnown},
 };
 use crate::{
@@ -108,7 +109,7 @@ fn plain(descriptor: &MessageDescriptor, members: &Members, depth: usize) -> Res
     }
     let missing = (descriptor.fields()).find(|field| field.is_required() && !message.has_field(field));
     match missing {
-        Some(field) => Err(Misfit::from(Problem::Missing).in_member(field.name())),
+        Some(field) => Err(Misfit::from(Problem::Missing).in_member(field.json_name())),
         None => Ok(message),
     }
 }
@@ -123,10 +124,12 @@ fn unknown_fields(descriptor: &MessageDescriptor, json: &Json) -> Result<Dynamic
 
 fn set(message: &mut DynamicMessage, name: &str, json: &Json, depth: usize) -> Result<(), Misfit> {
     let descriptor = message.descriptor();
-    let field = descriptor.get_field_by_name(name).ok_or_else(|| Problem::Unknown {
-        owner: descriptor.full_name().to_owned(),
-        fields: listed(descriptor.fields().map(|field| field.name().to_owned())),
-    })?;
+    let field = descriptor
+        .get_field_by_json_name(name)
+        .ok_or_else(|| Problem::Unknown {
+            owner: descriptor.full_name().to_owned(),
+            fields: listed(descriptor.fields().map(|field| field.json_name().to_owned())),
+        })?;
     let kind = field.kind();
     let takes_null = !field.is_list() && matches!(kind.as_message().and_then(WellKnown::of), Some(WellKnown::Value));
     if *json == Json::Null && !takes_null {
@@ -135,7 +138,7 @@ fn set(message: &mut DynamicMessage, name: &str, json: &Json, depth: usize) -> R
     if let Some(oneof) = field.containing_oneof()
         && let Some(other) = oneof.fields().find(|other| message.has_field(other))
     {
-        let other = other.name().to_owned();
+        let other = other.json_name().to_owned();
         return Err(Problem::SecondOfOneof { other }.into());
     }
     message.set_field(&field, contents(&field, json, depth)?);
@@ -193,9 +196,10 @@ fn single(kind: &Kind, json: &Json, depth: usize) -> Result<Value, Misfit> {
         Kind::String => Value::String(misfit::text(json)?.to_owned()),
         Kind::Bytes => Value::Bytes(misfit::bytes(json)?.into()),
         Kind::Enum(choice) => {
-            let named = json.as_str().and_then(|name| choice.get_value_by_name(name));
+            let named = json.as_str().and_then(|name| value_named(choice, name));
             let number = named.map(|value| value.number()).or_else(|| json.as_number());
-            let names = || listed(choice.values().map(|value| value.name().to_owned()));
+            let name_of = |value| name_of_value(&value).map(str::to_owned);
+            let names = || listed(choice.values().filter_map(name_of));
             Value::EnumNumber(number.ok_or_else(|| Misfit::unexpected(format_args!("one of {}", names()), json))?)
         }
         Kind::Message(descriptor) => Value::Message(message(descriptor, json, depth + 1)?),

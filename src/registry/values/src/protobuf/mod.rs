@@ -16,7 +16,9 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use prost_reflect::{
     DescriptorPool, DynamicMessage, MessageDescriptor, ReflectMessage,
     prost::Message,
-    prost_types::{DescriptorProto, FileDescriptorProto, MessageOptions, field_descriptor_proto::Type},
+    prost_types::{
+        DescriptorProto, FieldDescriptorProto, FileDescriptorProto, MessageOptions, field_descriptor_proto::Type,
+    },
 };
 
 pub use self::{built_in::file as built_in_file, source::Tokens};
@@ -135,11 +137,22 @@ impl Schema {
     }
 }
 
+/// Loads a `.proto` file as a decoder does, and returns the estimated bytes that this has taken. `references` are the
+/// paths and texts of the files that it may import.
+///
+/// # Errors
+/// [`SchemaError`] if the values of this schema could not be decoded.
+pub fn load_protobuf_text(references: &[(String, String)], text: &str) -> Result<usize, SchemaError> {
+    let mut memory = SchemaMemory::default();
+    Schema::parse(references, text, &mut memory)?;
+    Ok(memory.0)
+}
+
 /// A registry returns a schema as text, or as the descriptor in Base64 that a client has registered.
 fn parse(text: &str, memory: &mut SchemaMemory) -> Result<FileDescriptorProto, SchemaError> {
     let Ok(encoded) = BASE64_STANDARD.decode(text.trim()) else {
         let mut file = protox_parse::parse(ROOT, &source::declarations(text, memory)?).map_err(SchemaError::invalid)?;
-        file.message_type.iter_mut().for_each(put_implied_last);
+        put_implied_last(&mut file.message_type, file.extension.iter());
         return Ok(file);
     };
     measure_descriptor(&encoded).map_err(SchemaError::invalid)?;
@@ -154,13 +167,15 @@ pub fn measure_descriptor(encoded: &[u8]) -> Result<(), ValueError> {
 
 /// In a text, Confluent's message indexes count only `message` declarations (`toMessageIndexes` of
 /// its Java library). The parser adds a message for each map field and group, and limits the nesting.
-fn put_implied_last(message: &mut DescriptorProto) {
-    let groups = message.field.iter().filter(|field| field.r#type() == Type::Group);
+fn put_implied_last<'a>(messages: &mut [DescriptorProto], fields: impl Iterator<Item = &'a FieldDescriptorProto>) {
+    let groups = fields.filter(|field| field.r#type() == Type::Group);
     let groups: BTreeSet<&str> = groups.map(|field| field.type_name()).collect();
     // The parser does not interpret the option of an entry that is written out, which therefore counts.
-    let is_entry = |nested: &DescriptorProto| nested.options.as_ref().is_some_and(MessageOptions::map_entry);
-    (message.nested_type).sort_by_key(|nested| is_entry(nested) || groups.contains(nested.name()));
-    message.nested_type.iter_mut().for_each(put_implied_last);
+    let is_entry = |message: &DescriptorProto| message.options.as_ref().is_some_and(MessageOptions::map_entry);
+    messages.sort_by_key(|message| is_entry(message) || groups.contains(message.name()));
+    for message in messages {
+        put_implied_last(&mut message.nested_type, message.field.iter().chain(&message.extension));
+    }
 }
 
 struct Files<'a> {

@@ -2,11 +2,18 @@
 //!
 //! `prost-reflect` assumes what `protoc` guarantees: it panics on an unknown syntax or a map entry of
 //! the wrong shape. It also parses the values of options by recursion, so no option is copied.
+//!
+//! It refuses some names that registries hold: the fields `id` and `_id` in one message, and one
+//! value's name in two enums. So fields and oneofs are named by their positions, and a field has its
+//! own name as its `json_name`. A value's name begins with that of its enum: see [`name_of_value`].
 
-use prost_reflect::prost_types::{
-    DescriptorProto, EnumDescriptorProto, EnumOptions, EnumValueDescriptorProto, FieldDescriptorProto,
-    FileDescriptorProto, MessageOptions, OneofDescriptorProto,
-    field_descriptor_proto::{Label, Type},
+use prost_reflect::{
+    EnumDescriptor, EnumValueDescriptor,
+    prost_types::{
+        DescriptorProto, EnumDescriptorProto, EnumOptions, EnumValueDescriptorProto, FieldDescriptorProto,
+        FileDescriptorProto, MessageOptions, OneofDescriptorProto,
+        field_descriptor_proto::{Label, Type},
+    },
 };
 
 use super::source::is_in_word;
@@ -19,6 +26,20 @@ use crate::{
 const DECLARATION_BYTES: usize = 1_200;
 /// The same for an import, with the files that it may make visible.
 const IMPORT_BYTES: usize = 4_000;
+
+/// No name of a schema has this character.
+const SEPARATOR: char = ':';
+
+/// The name that the schema gives to a value. The zero that an enum of proto3 lacks has none.
+pub(super) fn name_of_value(value: &EnumValueDescriptor) -> Option<&str> {
+    let (_, name) = value.name().split_once(SEPARATOR)?;
+    Some(name).filter(|name| !name.is_empty())
+}
+
+pub(super) fn value_named(choice: &EnumDescriptor, name: &str) -> Option<EnumValueDescriptor> {
+    let found = choice.get_value_by_name(&format!("{}{SEPARATOR}{name}", choice.name()));
+    found.filter(|value| name_of_value(value).is_some())
+}
 
 /// The outline has no name and no imports yet.
 pub(super) fn of(file: &FileDescriptorProto, memory: &mut SchemaMemory) -> Result<FileDescriptorProto, SchemaError> {
@@ -34,6 +55,8 @@ pub(super) fn of(file: &FileDescriptorProto, memory: &mut SchemaMemory) -> Resul
     memory.add(IMPORT_BYTES * file.dependency.len())?;
     let mut scope = Scope {
         memory,
+        is_proto3: syntax == "proto3",
+        member_count: 0,
         name_bytes: 0,
         depth: 0,
     };
@@ -61,6 +84,9 @@ fn all<T>(items: &[T], copy: impl FnMut(&T) -> Result<T, SchemaError>) -> Result
 /// A package or message.
 struct Scope<'a> {
     memory: &'a mut SchemaMemory,
+    is_proto3: bool,
+    /// Its fields and oneofs so far.
+    member_count: usize,
     /// The length of its full name, which begins the full name of each declaration in it.
     name_bytes: usize,
     depth: usize,
@@ -80,6 +106,11 @@ impl Scope<'_> {
         Ok(Some(name.to_owned()))
     }
 
+    fn next_member(&mut self) -> Option<String> {
+        self.member_count += 1;
+        Some(format!("{SEPARATOR}{}", self.member_count))
+    }
+
     fn message(&mut self, message: &DescriptorProto) -> Result<DescriptorProto, SchemaError> {
         if self.depth >= SCHEMA_DEPTH_MAX {
             return Err(SchemaError::TooDeep);
@@ -87,11 +118,14 @@ impl Scope<'_> {
         let name = self.name(message.name())?;
         let mut scope = Scope {
             memory: &mut *self.memory,
+            is_proto3: self.is_proto3,
+            member_count: 0,
             name_bytes: self.name_bytes + message.name().len() + 1,
             depth: self.depth + 1,
         };
         let oneof = |oneof: &OneofDescriptorProto| {
-            let name = scope.name(oneof.name())?;
+            scope.name(oneof.name())?;
+            let name = scope.next_member();
             Ok(OneofDescriptorProto { name, options: None })
         };
         Ok(DescriptorProto {
@@ -112,8 +146,8 @@ impl Scope<'_> {
         let name = self.name(field.name())?;
         self.memory.add(4 * field.type_name().len())?;
         Ok(FieldDescriptorProto {
-            json_name: name.clone(),
-            name,
+            json_name: name,
+            name: self.next_member(),
             number: field.number,
             label: Some(field.label().into()),
             r#type: field.r#type.map(|_| field.r#type().into()),
@@ -126,16 +160,31 @@ impl Scope<'_> {
 
     fn enumeration(&mut self, choice: &EnumDescriptorProto) -> Result<EnumDescriptorProto, SchemaError> {
         let name = self.name(choice.name())?;
+        let prefix = format!("{}{SEPARATOR}", choice.name());
         let value = |value: &EnumValueDescriptorProto| {
+            self.memory.add(8 * prefix.len())?;
             Ok(EnumValueDescriptorProto {
-                name: self.name(value.name())?,
+                name: self.name(value.name())?.map(|name| format!("{prefix}{name}")),
                 number: value.number,
                 options: None,
             })
         };
+        let mut values = all(&choice.value, value)?;
+        // The library needs the zero first, and Confluent's registry sorts negative numbers before it.
+        if self.is_proto3 {
+            values.sort_by_key(|value| value.number() != 0);
+            if values.first().is_some_and(|first| first.number() != 0) {
+                let zero = EnumValueDescriptorProto {
+                    name: Some(prefix),
+                    number: Some(0),
+                    options: None,
+                };
+                values.insert(0, zero);
+            }
+        }
         Ok(EnumDescriptorProto {
             name,
-            value: all(&choice.value, value)?,
+            value: values,
             // The option that allows them was dropped.
             options: Some(EnumOptions {
                 allow_alias: Some(true),

@@ -1,14 +1,14 @@
 //! Reduces the text of a `.proto` file to the declarations that decoding needs.
 //!
 //! protox's parser copies an `extend`'s name for each of its fields, and options for each range of
-//! `extensions`, which takes quadratic memory. Comments, options, services, extensions and reserved
-//! ranges are therefore dropped first, and the rest is measured.
+//! `extensions`, which takes quadratic memory. Comments, options, services, reserved ranges and
+//! extensions without groups are therefore dropped first, and the rest is measured.
 
 use std::iter::Peekable;
 
 use crate::{
     error::{SchemaError, SchemaMemory},
-    limits::NAME_BYTES_MAX,
+    limits::{NAME_BYTES_MAX, SCHEMA_DEPTH_MAX},
 };
 
 /// Estimated bytes of a token in the parser's tree and its locations.
@@ -66,18 +66,32 @@ pub(super) fn declarations(text: &str, memory: &mut SchemaMemory) -> Result<Stri
         let is_keyword = begins_statement && tokens.peek() != Some(&"=");
         match token {
             "edition" if begins_statement && depth == 0 => {
-                return Err(SchemaError::invalid("Protobuf editions are not supported"));
+                return Err(SchemaError::invalid(
+                    "Protobuf's editions are not supported; register the file as proto2 or proto3",
+                ));
             }
             "option" if is_keyword && tokens.clone().take(4).eq(["map_entry", "=", "true", ";"]) => {}
             "option" | "reserved" | "extensions" if is_keyword => {
                 skip_through(&mut tokens, ";");
                 continue;
             }
-            "extend" | "service" if is_keyword && (token == "extend" || depth == 0) => {
+            "service" if is_keyword && depth == 0 => {
                 skip_through(&mut tokens, "{");
-                // A group declares a message, so dropping one would shift the message indexes.
-                if skip_through(&mut tokens, "}") && token == "extend" {
-                    return Err(SchemaError::invalid("a group in an extension is not supported"));
+                skip_through(&mut tokens, "}");
+                continue;
+            }
+            // Each level reads ahead to its end. A level of messages can take an `extend` and a group.
+            "extend" if is_keyword && depth > 2 * SCHEMA_DEPTH_MAX => return Err(SchemaError::TooDeep),
+            "extend" if is_keyword => {
+                skip_through(&mut tokens, "{");
+                let mut after_block = tokens.clone();
+                // A group declares a message, which a field elsewhere may have as its type.
+                if skip_through(&mut after_block, "}") {
+                    memory.add(3 * TOKEN_BYTES)?;
+                    kept.push_str("extend _ { ");
+                    depth += 1;
+                } else {
+                    tokens = after_block;
                 }
                 continue;
             }

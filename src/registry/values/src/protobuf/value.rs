@@ -8,6 +8,7 @@ use prost_reflect::{
     prost_types::{Duration, Timestamp},
 };
 
+use super::outline::name_of_value;
 use crate::{error::ValueError, json::Json};
 
 /// The key of the fields that the schema lacks, which stay encoded. No field can have this name.
@@ -26,7 +27,7 @@ pub(super) fn write(message: &DynamicMessage, json: &mut Json<'_>) -> Result<(),
     for field in message.descriptor().fields() {
         // A field that cannot tell zero from absent is shown with its zero.
         if !field.supports_presence() || message.has_field(&field) {
-            json.key(field.name())?;
+            json.key(field.json_name())?;
             write_field(message, &field, json)?;
         }
     }
@@ -97,7 +98,7 @@ fn well_known(message: &DynamicMessage, json: &mut Json<'_>) -> Option<Result<()
         WellKnown::Value => {
             let mut fields = message.fields();
             match (fields.next()?, fields.next()) {
-                ((field, _), None) if field.name() == "null_value" => Some(json.raw(b"null")),
+                ((field, _), None) if field.json_name() == "null_value" => Some(json.raw(b"null")),
                 ((field, _), None) => Some(write_field(message, &field, json)),
                 _ => None,
             }
@@ -121,10 +122,13 @@ fn write_value(value: &Value, kind: &Kind, json: &mut Json<'_>) -> Result<(), Va
         Value::F64(number) => json.float(*number),
         Value::String(text) => json.text(text),
         Value::Bytes(bytes) => json.bytes(bytes),
-        Value::EnumNumber(number) => match kind.as_enum().and_then(|choice| choice.get_value(*number)) {
-            Some(value) => json.text(value.name()),
-            None => json.scalar(number),
-        },
+        Value::EnumNumber(number) => {
+            let value = kind.as_enum().and_then(|choice| choice.get_value(*number));
+            match value.as_ref().and_then(name_of_value) {
+                Some(name) => json.text(name),
+                None => json.scalar(number),
+            }
+        }
         Value::Message(message) => write(message, json),
         Value::List(items) => {
             json.open(b'[')?;

@@ -54,6 +54,33 @@ fn fields_keep_their_names_and_all_digits() {
 }
 
 #[test]
+fn names_that_only_a_compiler_would_confuse_are_decoded() {
+    let decoder = protobuf(
+        "message Item { optional string id = 1; string _id = 2; string userId = 3; string userid = 4;
+           Size size = 5; Color color = 6; Sign sign = 7; Level level = 8; }
+         enum Size { UNKNOWN = 0; } enum Color { UNKNOWN = 0; }
+         enum Sign { MINUS = -1; NONE = 0; } enum Level { HIGH = 1; }",
+    );
+    let fields = [1, 2, 3, 4].map(|field| delimited(field, &[b'0' + field as u8]));
+    let expected = concat!(
+        r#"Item {"id":"1","_id":"2","userId":"3","userid":"4","#,
+        r#""size":"UNKNOWN","color":"UNKNOWN","sign":"NONE","level":0}"#
+    );
+    assert_eq!(first(&decoder, &fields).as_deref(), Ok(expected));
+}
+
+#[test]
+fn a_group_in_an_extension_is_a_type_without_an_index() {
+    let schema = "extend M { optional group Top = 100 { optional int32 n = 1; } }
+        message M { extend M { optional group In = 101 {} } message N {}
+          optional Top top = 1; extensions 100 to 101; }";
+    let decoder = decoder("PROTOBUF", schema, &[]).expect("a valid schema");
+    let top = delimited(1, &number(1, 7));
+    assert_eq!(first(&decoder, &[top]).as_deref(), Ok(r#"M {"top":{"n":7}}"#));
+    assert_eq!(decode(&decoder, &[4, 0, 0]).as_deref(), Ok("M.N {}"));
+}
+
+#[test]
 fn message_indexes_choose_the_message() {
     let decoder = protobuf("message A {} message B { map<string, bool> m = 1; message C { message D {} } }");
     for (indexes, expected) in [
@@ -103,9 +130,11 @@ fn built_in_types_need_no_reference() {
     let paths = common.chain(known.map(|name| format!("google/protobuf/{name}")));
     let imports: String = paths.map(|path| format!("import '{path}.proto';")).collect();
     let decoder = protobuf(&format!(
-        "{imports} import 'confluent/type/decimal.proto'; package google.protobuf.test;
+        "{imports} import 'confluent/type/decimal.proto'; import 'confluent/type/variant.proto';
+        import 'confluent/meta.proto'; package google.protobuf.test;
         message M {{ repeated Timestamp at = 1; Duration took = 2; Struct tree = 3; Int64Value count = 4; Any any = 5;
-          .confluent.type.Decimal price = 6; google.type.Date day = 7; }}"
+          .confluent.type.Decimal price = 6; google.type.Date day = 7; .confluent.type.Variant more = 8;
+          .confluent.Rule rule = 9; }}"
     ));
     let entry = |key, value: Vec<u8>| delimited(1, &[delimited(1, key), delimited(2, &value)].concat());
     let fields = [
@@ -117,11 +146,12 @@ fn built_in_types_need_no_reference() {
         delimited(5, &[delimited(1, b"example.invalid/M"), delimited(2, b"abc")].concat()),
         delimited(6, &[delimited(1, &[0x30, 0x39]), number(3, 2)].concat()),
         delimited(7, &number(1, 2020)),
+        delimited(8, &delimited(2, b"abc")),
     ];
     let expected = concat!(
         r#"google.protobuf.test.M {"at":["1970-01-02T00:00:00.005Z",{"seconds":9223372036854775807,"nanos":0}],"#,
         r#""took":"90s","tree":{"a":null,"b":[]},"count":0,"any":{"type_url":"example.invalid/M","value":"YWJj"},"#,
-        r#""price":"123.45","day":{"year":2020,"month":0,"day":0}}"#
+        r#""price":"123.45","day":{"year":2020,"month":0,"day":0},"more":{"metadata":"","value":"YWJj"}}"#
     );
     assert_eq!(first(&decoder, &fields).as_deref(), Ok(expected));
 }
@@ -242,5 +272,7 @@ fn schemas_beyond_the_limits_are_refused() {
         "optional bool b = 1;".repeat(20_000)
     );
     assert_eq!(refusal(&(option + &extension)), None);
+    let groups = "extend M { optional group G = 1 {".repeat(10_000);
+    assert_eq!(refusal(&groups), Some(SchemaError::TooDeep));
     assert!(refusal("edition = \"2023\";").is_some_and(|error| error.to_string().contains("editions")));
 }
