@@ -249,7 +249,13 @@ impl Proposal {
             return Ok(identical.copied());
         }
         let parsed = self.parsed(request)?;
-        self.find_spelling_among(request, parsed, &versions)
+        if let Some(found) = self.find_spelling_among(request, parsed, &versions)? {
+            return Ok(Some(found));
+        }
+        match parsed.abridged(&mut request.budget)? {
+            Some(abridged) => self.find_spelling_among(request, &abridged, &versions),
+            None => Ok(None),
+        }
     }
 
     fn find_spelling_among<'a>(

@@ -138,7 +138,15 @@ impl Parsed {
         match self {
             Self::Avro(schema) => avro::normal_form(schema, normalize),
             Self::Json(_) => self.print(normalize, budget),
-            Self::Protobuf(schema) => protobuf::print(schema, normalize, budget),
+            Self::Protobuf(schema) => protobuf::normal_form(schema, normalize, budget),
+        }
+    }
+
+    /// What Confluent's registry stores of this schema, if it drops a part.
+    pub(crate) fn abridged(&self, budget: &mut Budget) -> Result<Option<Self>, FormatError> {
+        match self {
+            Self::Protobuf(schema) => Ok(protobuf::abridged(schema, budget)?.map(Self::Protobuf)),
+            Self::Avro(_) | Self::Json(_) => Ok(None),
         }
     }
 

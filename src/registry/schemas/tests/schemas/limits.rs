@@ -39,7 +39,10 @@ fn an_invalid_schema_is_refused_with_its_cause() {
         (proto("message M { Missing a = 1; }"), "Missing"),
         (proto("message M { int32 a = 7; int32 b = 7; }"), "7"),
         (proto("import \"/etc/passwd\";"), "relative path"),
-        (proto("import \"other.proto\";"), "other.proto"),
+        (
+            proto("import \"other.proto\"; message M { Other a = 1; }"),
+            "other.proto",
+        ),
         (body("PROTOBUF", "edition = \"2023\"; message M {}"), "edition"),
         (body("JSON", json!({ "type": "thing" })), "thing"),
         (

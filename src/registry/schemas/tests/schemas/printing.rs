@@ -1,4 +1,4 @@
-//! The stored text is a schema's identity, so its spelling must never change.
+//! A schema's GUID follows the stored text, so that text is the one that Confluent's registry stores.
 
 use serde_json::Value;
 
@@ -8,7 +8,7 @@ use crate::registry::{Registry, body};
 const CASES: [(&str, &str); 3] = [
     ("AVRO", include_str!("golden/avro.txt")),
     ("JSON", include_str!("golden/json.txt")),
-    ("PROTOBUF", include_str!("golden/protobuf.txt")),
+    ("PROTOBUF", include_str!("golden/protobuf_layout.txt")),
 ];
 
 fn stored(registry: &mut Registry, query: &str, body: &Value) -> String {

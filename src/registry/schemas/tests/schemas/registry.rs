@@ -3,6 +3,8 @@
 use millrace_schemas::{Access, Call, Record, SkippedRecord, Store, Unrestricted};
 use serde_json::{Value, json};
 
+use crate::decoding::check_registration;
+
 #[derive(Default)]
 pub(crate) struct Registry {
     pub(crate) store: Store,
@@ -39,6 +41,7 @@ impl Registry {
             Err(response) => response,
         };
         let body = serde_json::from_str(&response.body).unwrap_or(response.body.into());
+        check_registration(self, request, &body);
         if response.status < 400 { Ok(body) } else { Err(body) }
     }
 

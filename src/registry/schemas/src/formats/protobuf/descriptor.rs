@@ -1,6 +1,10 @@
 //! The messages of `google/protobuf/descriptor.proto` that describe a file. Unlike those of
 //! `prost-types`, they keep all options as encoded messages, and so do not lose custom options.
 
+use std::collections::HashSet;
+
+use prost::Message as _;
+use prost_types::FileDescriptorProto;
 pub(super) use prost_types::field_descriptor_proto::{Label, Type};
 
 /// The highest number of a field.
@@ -30,7 +34,7 @@ pub(super) struct File {
     /// Indexes of `imports`.
     #[prost(int32, repeated, packed = "false", tag = "11")]
     pub(super) weak_imports: Vec<i32>,
-    /// Empty for `proto2`.
+    /// Empty if the file does not say it, which means `proto2`.
     #[prost(string, tag = "12")]
     pub(super) syntax: String,
 }
@@ -157,6 +161,21 @@ pub(super) struct Method {
     pub(super) server_streaming: Option<bool>,
 }
 
+/// A file, and the path by which it is imported.
+#[derive(Clone)]
+pub(super) struct ProtoFile {
+    /// Empty for the schema's own file.
+    pub(super) path: String,
+    pub(super) file: File,
+}
+
+impl From<FileDescriptorProto> for File {
+    fn from(mut file: FileDescriptorProto) -> Self {
+        file.source_code_info = None;
+        Self::decode(file.encode_to_vec().as_slice()).expect("both types describe one message, of at most 32 levels")
+    }
+}
+
 /// As a text names the type, such as `int32`.
 pub(super) fn scalar_name(scalar: Type) -> String {
     scalar.as_str_name()["TYPE_".len()..].to_lowercase()
@@ -165,6 +184,24 @@ pub(super) fn scalar_name(scalar: Type) -> String {
 impl File {
     pub(super) fn is_proto3(&self) -> bool {
         self.syntax == "proto3"
+    }
+
+    pub(super) fn imports_at(&self, indexes: &[i32]) -> impl Iterator<Item = &String> {
+        let indexes = indexes.iter().filter_map(|index| usize::try_from(*index).ok());
+        indexes.filter_map(|index| self.imports.get(index))
+    }
+
+    /// Public and weak imports stay so.
+    pub(super) fn change_imports(&mut self, change: impl FnOnce(&mut Vec<String>)) {
+        let public = self.imports_at(&self.public_imports).cloned().collect();
+        let weak = self.imports_at(&self.weak_imports).cloned().collect();
+        change(&mut self.imports);
+        let indexes_of = |paths: HashSet<String>| {
+            let listed = (0..).zip(&self.imports).filter(|(_, path)| paths.contains(*path));
+            listed.map(|(index, _)| index).collect()
+        };
+        self.public_imports = indexes_of(public);
+        self.weak_imports = indexes_of(weak);
     }
 }
 

@@ -5,14 +5,20 @@ use std::collections::HashSet;
 
 use super::{
     descriptor::{Enum, Field, File, Message, Service, Type},
-    options,
+    options::{self, Uncompiled},
     symbols::{Item, Symbols, join},
 };
 use crate::formats::{error::FormatError, work::Budget};
 
-pub(super) fn link(file: &File, symbols: &Symbols<'_>, budget: &mut Budget) -> Result<File, FormatError> {
-    let mut linker = Linker { symbols, budget };
+pub(super) fn link(symbols: &Symbols<'_>, uncompiled: Uncompiled, budget: &mut Budget) -> Result<File, FormatError> {
+    let mut linker = Linker {
+        symbols,
+        uncompiled,
+        budget,
+    };
+    let file = symbols.own_file;
     let mut linked = file.clone();
+    put_implied_last(&mut linked.messages, file.extensions.iter());
     let scope = &file.package;
     linker.link_options(&mut linked.options, "FileOptions", scope)?;
     linker.link_declarations(&mut linked.messages, &mut linked.enums, &mut linked.extensions, scope)?;
@@ -24,6 +30,7 @@ pub(super) fn link(file: &File, symbols: &Symbols<'_>, budget: &mut Budget) -> R
 
 struct Linker<'a> {
     symbols: &'a Symbols<'a>,
+    uncompiled: Uncompiled,
     budget: &'a mut Budget,
 }
 
@@ -50,7 +57,7 @@ impl<'a> Linker<'a> {
     }
 
     fn link_message(&mut self, message: &mut Message, enclosing_scope: &str) -> Result<(), FormatError> {
-        put_implied_last(message);
+        put_implied_last(&mut message.messages, message.fields.iter().chain(&message.extensions));
         let scope = &join(enclosing_scope, &message.name);
         self.link_options(&mut message.options, "MessageOptions", scope)?;
         for field in &mut message.fields {
@@ -102,16 +109,15 @@ impl<'a> Linker<'a> {
     }
 
     fn link_options(&mut self, encoded: &mut Vec<u8>, kind: &str, scope: &str) -> Result<(), FormatError> {
-        *encoded = options::interpret(encoded, kind, scope, self.symbols, self.budget)?;
+        *encoded = options::interpret(encoded, kind, scope, self.uncompiled, self.symbols, self.budget)?;
         Ok(())
     }
 }
 
 /// A record names its message by positions, which in a text count only `message` declarations. So the
 /// messages that the parser has made for maps and groups go last.
-fn put_implied_last(message: &mut Message) {
-    let groups = message.fields.iter().filter(|field| field.field_type() == Type::Group);
+fn put_implied_last<'a>(messages: &mut [Message], fields: impl Iterator<Item = &'a Field>) {
+    let groups = fields.filter(|field| field.field_type() == Type::Group);
     let groups: HashSet<&str> = groups.map(|field| field.type_name.as_str()).collect();
-    (message.messages)
-        .sort_by_cached_key(|nested| options::is_compiled_map_entry(nested) || groups.contains(nested.name.as_str()));
+    messages.sort_by_cached_key(|message| options::is_compiled_map_entry(message) || groups.contains(&*message.name));
 }

@@ -1,5 +1,8 @@
-//! Writes a `.proto` file in the layout of Confluent's registry: no comments, one declaration on each
-//! line, and an empty line between the sections of a block.
+//! Writes a `.proto` file in the layout of Confluent's registry, because a schema's GUID follows its
+//! text: no comments, one declaration on each line, and an empty line before each section of a block.
+//!
+//! It departs from that registry where the text would lose a meaning: weak imports, the options and
+//! declarations of a group, the quotes of a default of bytes, and the digits of a normalized number.
 
 use std::collections::HashSet;
 
@@ -7,7 +10,8 @@ use indexmap::IndexMap;
 
 use super::{
     descriptor::{Enum, FIELD_NUMBER_MAX, Field, File, Label, Message, Range, Service, Type},
-    options::{self, quoted},
+    options::{self, Setting, plain_number, quoted},
+    spelling::{Place, Spelling, tag},
     symbols::{Symbols, join},
 };
 use crate::formats::{
@@ -15,31 +19,48 @@ use crate::formats::{
     work::Budget,
 };
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Style {
-    /// Of a parsed text.
-    Text,
+#[derive(Clone, Copy)]
+pub(super) enum Style<'a> {
+    /// Of a parsed text, whose numbers and lists of ranges stay as they are written.
+    Text(&'a Spelling),
     /// Of a client's descriptor. The entries of maps are written out, because the client counts them
     /// when it names a nested message by its position.
     Descriptor,
-    /// Options are sorted.
+    /// The same without custom options, apart from Confluent's.
+    Abridged,
+    /// Options are sorted, and have one spelling.
     Normalized,
+    /// The same without what one registry prints and another does not. It is never stored.
+    Compared,
+}
+
+impl Style<'_> {
+    fn is_compared(self) -> bool {
+        matches!(self, Self::Compared)
+    }
+
+    fn has_one_spelling(self) -> bool {
+        matches!(self, Self::Normalized | Self::Compared)
+    }
 }
 
 pub(super) fn print(
     file: &File,
     symbols: &Symbols<'_>,
-    style: Style,
+    style: Style<'_>,
     budget: &mut Budget,
 ) -> Result<String, FormatError> {
-    let mut head = String::new();
-    if file.is_proto3() {
-        head += "syntax = \"proto3\";\n";
-    } else if style != Style::Normalized {
-        head += "syntax = \"proto2\";\n";
+    let unwritten = Spelling::default();
+    let place = match style {
+        Style::Text(spelling) => spelling.root(),
+        _ => unwritten.root(),
+    };
+    let mut text = String::new();
+    if file.is_proto3() || !file.syntax.is_empty() && !style.has_one_spelling() {
+        text += &format!("syntax = \"{}\";\n", file.syntax);
     }
     if !file.package.is_empty() {
-        head += &format!("package {};\n", file.package);
+        text += &format!("package {};\n", file.package);
     }
     let mut printer = Printer {
         is_proto3: file.is_proto3(),
@@ -47,111 +68,164 @@ pub(super) fn print(
         style,
         budget,
     };
-    let mut scope = Scope::new(file.package.clone(), &file.messages);
+    let mut scope = Scope::new(file.package.clone(), place, tag::IN_FILE, &file.messages);
     let extensions = printer.print_extensions(&file.extensions, &mut scope)?;
     let services = file.services.iter().map(|service| printer.print_service(service));
     let services = services.collect::<Result<_, _>>()?;
-    Ok(sections([
-        head,
-        print_imports(file),
+    let sections = [
+        print_imports(file, style),
         printer.print_option_statements(&file.options, "FileOptions")?,
         printer.print_types(scope, &file.enums)?,
         extensions,
         services,
-    ]))
+    ];
+    for section in sections.iter().filter(|section| !section.is_empty()) {
+        text.extend(["\n", section]);
+    }
+    // A request with an empty text means the subject's latest schema.
+    if text.is_empty() {
+        text += "syntax = \"proto2\";\n";
+    }
+    Ok(text)
+}
+
+/// A message, and where the text declares it.
+#[derive(Clone)]
+struct Declared<'a> {
+    message: &'a Message,
+    place: Place<'a>,
 }
 
 /// A file or a message.
 struct Scope<'a> {
     name: String,
+    place: Place<'a>,
+    tags: tag::Declarations,
     /// A map or a group takes its message from here.
-    messages: IndexMap<&'a str, &'a Message>,
+    messages: IndexMap<&'a str, Declared<'a>>,
     taken: HashSet<&'a str>,
     declared: &'a [Message],
 }
 
 impl<'a> Scope<'a> {
-    fn new(name: String, declared: &'a [Message]) -> Self {
+    fn new(name: String, place: Place<'a>, tags: tag::Declarations, declared: &'a [Message]) -> Self {
+        let messages = place.each(tags.messages, declared);
+        let messages = messages.map(|(place, message)| (message.name.as_str(), Declared { message, place }));
         Self {
             name,
-            messages: declared
-                .iter()
-                .map(|message| (message.name.as_str(), message))
-                .collect(),
+            messages: messages.collect(),
+            place,
+            tags,
             taken: HashSet::new(),
             declared,
         }
     }
 
     /// Takes the message of this scope that is the field's type, if `is_implied` says so.
-    fn take(&mut self, field: &Field, is_implied: impl Fn(&Message) -> bool) -> Option<&'a Message> {
+    fn take(&mut self, field: &Field, is_implied: impl Fn(&Message) -> bool) -> Option<Declared<'a>> {
         let simple_name = field.type_name.rsplit('.').next()?;
-        let message = *self.messages.get(simple_name)?;
+        let found = self.messages.get(simple_name)?;
         let is_own = field.type_name == simple_name || field.type_name == format!(".{}", join(&self.name, simple_name));
-        (is_own && is_implied(message) && self.taken.insert(&message.name)).then_some(message)
+        (is_own && is_implied(found.message) && self.taken.insert(&found.message.name)).then(|| found.clone())
     }
+}
+
+/// The printed fields of a message or a oneof.
+#[derive(Default)]
+struct Members {
+    fields: String,
+    groups: String,
+}
+
+/// The fields of one `extend` share this.
+#[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
+struct ExtendBlock<'a> {
+    extendee: &'a str,
+    offset: Option<usize>,
 }
 
 struct Printer<'a> {
     is_proto3: bool,
     symbols: &'a Symbols<'a>,
-    style: Style,
+    style: Style<'a>,
     budget: &'a mut Budget,
 }
 
 impl Printer<'_> {
     fn print_types(&mut self, scope: Scope<'_>, enums: &[Enum]) -> Result<String, FormatError> {
         let mut text = String::new();
-        for message in scope.declared {
+        for (place, message) in scope.place.each(scope.tags.messages, scope.declared) {
             if !scope.taken.contains(message.name.as_str()) {
-                let body = self.print_body(message, &scope.name)?;
-                text += &self.block(&format!("message {}", message.name), &body)?;
+                let head = format!("message {}", message.name);
+                text += &self.print_message(&head, Declared { message, place }, &scope.name)?;
             }
         }
-        for choice in enums {
-            text += &self.print_enum(choice)?;
+        for (place, choice) in scope.place.each(scope.tags.enums, enums) {
+            text += &self.print_enum(choice, &place)?;
         }
         Ok(text)
     }
 
-    fn print_body(&mut self, message: &Message, enclosing_scope: &str) -> Result<String, FormatError> {
-        let mut scope = Scope::new(join(enclosing_scope, &message.name), &message.messages);
-        let mut fields = String::new();
+    fn print_message(
+        &mut self,
+        head: &str,
+        declared: Declared<'_>,
+        enclosing_scope: &str,
+    ) -> Result<String, FormatError> {
+        let Declared { message, place } = declared;
+        let name = join(enclosing_scope, &message.name);
+        let mut scope = Scope::new(name, place.clone(), tag::IN_MESSAGE, &message.messages);
+        let mut own = Members::default();
         // By index, in the order of their first fields.
-        let mut members_of_oneofs: IndexMap<usize, String> = IndexMap::new();
-        for field in &message.fields {
-            let text = self.print_field(field, &mut scope)?;
-            match field.declared_oneof() {
-                Some(index) => *members_of_oneofs.entry(index).or_default() += &text,
-                None => fields += &text,
-            }
+        let mut members_of_oneofs: IndexMap<usize, Members> = IndexMap::new();
+        for (place, field) in place.each(tag::MESSAGE_FIELDS, &message.fields) {
+            let members = match field.declared_oneof() {
+                Some(index) => members_of_oneofs.entry(index).or_default(),
+                None => &mut own,
+            };
+            let section = match field.field_type() {
+                Type::Group => &mut members.groups,
+                _ => &mut members.fields,
+            };
+            *section += &self.print_field(field, &place, &mut scope)?;
         }
         let mut oneofs = String::new();
-        for (index, members) in members_of_oneofs {
+        for (index, Members { fields, groups }) in members_of_oneofs {
             let Some(oneof) = message.oneofs.get(index) else {
                 refuse!("a field of `{}` is in a oneof that does not exist", scope.name);
             };
             let options = self.print_option_statements(&oneof.options, "OneofOptions")?;
-            oneofs += &self.block(&format!("oneof {}", oneof.name), &sections([options, members]))?;
+            oneofs += &self.block(&format!("oneof {}", oneof.name), &[options, fields, groups])?;
         }
-        let mut extension_ranges = String::new();
-        for range in &message.extension_ranges {
-            let options = self.read_options(&range.options, "ExtensionRangeOptions")?;
-            extension_ranges += &format!("extensions {}{};\n", message_range(range), bracketed(&options));
+        let mut extension_ranges = Vec::new();
+        for (place, range) in place.each(tag::MESSAGE_EXTENSION_RANGES, &message.extension_ranges) {
+            let mut text = message_range(range, &place);
+            // Each range of a statement has a copy of its options.
+            if !place.is_before_comma() {
+                let settings = options::read(&range.options, "ExtensionRangeOptions", self.symbols, self.budget)?;
+                text += &self.bracketed(settings);
+            }
+            extension_ranges.push(Listed { text, place });
         }
-        let extensions = self.print_extensions(&message.extensions, &mut scope)?;
-        Ok(sections([
-            print_reserved(&message.reserved_ranges, message_range, &message.reserved_names),
+        let reserved = print_reserved(
+            place.each(tag::MESSAGE_RESERVED.ranges, &message.reserved_ranges),
+            message_range,
+            place.each(tag::MESSAGE_RESERVED.names, &message.reserved_names),
+        );
+        let sections = [
+            reserved,
             self.print_option_statements(&message.options, "MessageOptions")?,
-            fields,
+            own.fields,
             oneofs,
-            extension_ranges,
+            own.groups,
+            print_lists("extensions", extension_ranges),
+            self.print_extensions(&message.extensions, &mut scope)?,
             self.print_types(scope, &message.enums)?,
-            extensions,
-        ]))
+        ];
+        self.block(head, &sections)
     }
 
-    fn print_field(&mut self, field: &Field, scope: &mut Scope<'_>) -> Result<String, FormatError> {
+    fn print_field(&mut self, field: &Field, place: &Place<'_>, scope: &mut Scope<'_>) -> Result<String, FormatError> {
         self.budget.spend(4 + field.type_name.len() / 4)?;
         let label = match field.label() {
             Label::Repeated => "repeated ",
@@ -160,16 +234,21 @@ impl Printer<'_> {
             Label::Optional if self.is_proto3 && !field.proto3_optional() => "",
             Label::Optional => "optional ",
         };
-        let end = format!("= {}{}", field.number(), self.print_field_options(field)?);
+        let end = format!("= {}{}", field.number(), self.print_field_options(field, place)?);
         if field.field_type() == Type::Group {
             let Some(group) = scope.take(field, |_| true) else {
                 refuse!("the group `{}` has no message of its own", field.name);
             };
-            let body = self.print_body(group, &scope.name)?;
-            return self.block(&format!("{label}group {} {end}", group.name), &body);
+            let head = format!("{label}group {} {end}", group.message.name);
+            return self.print_message(&head, group, &scope.name);
         }
-        let is_map = |entry: &Message| self.style != Style::Descriptor && is_entry_of(entry, field);
-        Ok(match scope.take(field, is_map).map(|entry| &entry.fields[..]) {
+        let is_map = |entry: &Message| match self.style {
+            Style::Descriptor | Style::Abridged => false,
+            // Confluent's registry normalizes an entry of any name to a map.
+            Style::Compared => is_entry_of(entry, field),
+            _ => is_entry_of(entry, field) && entry.name == camel_case(&format!("_{}_entry", field.name)),
+        };
+        Ok(match scope.take(field, is_map).map(|entry| &entry.message.fields[..]) {
             Some([key, value]) => format!(
                 "map<{}, {}> {} {end};\n",
                 key.type_text(),
@@ -180,50 +259,59 @@ impl Printer<'_> {
         })
     }
 
-    fn print_field_options(&mut self, field: &Field) -> Result<String, FormatError> {
-        let mut options = self.read_options(&field.options, "FieldOptions")?;
+    fn print_field_options(&mut self, field: &Field, place: &Place<'_>) -> Result<String, FormatError> {
+        let mut settings = options::read(&field.options, "FieldOptions", self.symbols, self.budget)?;
         if let Some(default) = &field.default_value {
-            options.push(match field.field_type() {
-                Type::String => format!("default = {}", quoted(default.as_bytes())),
+            let written = place.member(tag::FIELD_DEFAULT).tokens();
+            let literal = match (field.field_type(), written) {
+                (Type::String, _) => quoted(default.as_bytes()),
                 // A descriptor has bytes with their escapes.
-                Type::Bytes => format!("default = \"{default}\""),
-                _ => format!("default = {default}"),
-            });
+                (Type::Bytes, _) => format!("\"{default}\""),
+                (_, Some(tokens)) if field.type_name.is_empty() => tokens.collect(),
+                // Compilers write a float with different numbers of digits.
+                (Type::Float, _) if self.style.is_compared() => as_float(default).unwrap_or_else(|| default.clone()),
+                _ => default.clone(),
+            };
+            settings.push(Setting::of_literal("default", literal));
         }
         // Some clients send the name that they have derived for each field.
-        if let Some(name) = field
-            .json_name
-            .as_ref()
-            .filter(|name| **name != camel_case(&field.name))
+        if let Some(name) = &field.json_name
+            && !(self.style.is_compared() && *name == camel_case(&field.name))
         {
-            options.push(format!("json_name = {}", quoted(name.as_bytes())));
+            settings.push(Setting::of_literal("json_name", quoted(name.as_bytes())));
         }
-        Ok(bracketed(&options))
+        Ok(self.bracketed(settings))
     }
 
     fn print_extensions(&mut self, extensions: &[Field], scope: &mut Scope<'_>) -> Result<String, FormatError> {
-        let mut text = String::new();
-        for run in extensions.chunk_by(|one, next| one.extendee == next.extendee) {
-            let fields = run.iter().map(|field| self.print_field(field, scope));
-            let fields: String = fields.collect::<Result<_, _>>()?;
-            text += &self.block(&format!("extend {}", run[0].extendee), &fields)?;
+        let mut blocks: IndexMap<ExtendBlock<'_>, String> = IndexMap::new();
+        for (place, field) in scope.place.each(scope.tags.extensions, extensions) {
+            let block = ExtendBlock {
+                extendee: &field.extendee,
+                offset: place.member(tag::FIELD_EXTENDEE).offset(),
+            };
+            *blocks.entry(block).or_default() += &self.print_field(field, &place, scope)?;
         }
-        Ok(text)
+        if self.style.is_compared() {
+            blocks.sort_keys();
+        }
+        let blocks = blocks.into_iter();
+        let blocks = blocks.map(|(block, fields)| self.block(&format!("extend {}", block.extendee), &[fields]));
+        blocks.collect()
     }
 
-    fn print_enum(&mut self, choice: &Enum) -> Result<String, FormatError> {
-        let mut values = String::new();
+    fn print_enum(&mut self, choice: &Enum, place: &Place<'_>) -> Result<String, FormatError> {
+        let mut body = print_reserved(
+            place.each(tag::ENUM_RESERVED.ranges, &choice.reserved_ranges),
+            |range, place| print_range(range.start(), range.end(), i32::MAX, place),
+            place.each(tag::ENUM_RESERVED.names, &choice.reserved_names),
+        );
+        body += &self.print_option_statements(&choice.options, "EnumOptions")?;
         for value in &choice.values {
-            let options = self.read_options(&value.options, "EnumValueOptions")?;
-            values += &format!("{} = {}{};\n", value.name, value.number(), bracketed(&options));
+            let settings = options::read(&value.options, "EnumValueOptions", self.symbols, self.budget)?;
+            body += &format!("{} = {}{};\n", value.name, value.number(), self.bracketed(settings));
         }
-        let enum_range = |range: &Range| print_range(range.start(), range.end(), i32::MAX);
-        let reserved = print_reserved(&choice.reserved_ranges, enum_range, &choice.reserved_names);
-        let options = self.print_option_statements(&choice.options, "EnumOptions")?;
-        self.block(
-            &format!("enum {}", choice.name),
-            &sections([reserved, options + &values]),
-        )
+        self.block(&format!("enum {}", choice.name), &[body])
     }
 
     fn print_service(&mut self, service: &Service) -> Result<String, FormatError> {
@@ -232,44 +320,61 @@ impl Printer<'_> {
             let stream = |is_stream| if is_stream { "stream " } else { "" };
             let input = format!("{}{}", stream(method.client_streaming()), method.input_type);
             let output = format!("{}{}", stream(method.server_streaming()), method.output_type);
-            let head = format!("rpc {} ({input}) returns ({output})", method.name);
-            methods += &match self.print_option_statements(&method.options, "MethodOptions")?.as_str() {
-                "" => format!("{head};\n"),
-                options => self.block(&head, options)?,
-            };
+            let mut text = format!("rpc {} ({input}) returns ({output})", method.name);
+            let options = self.print_option_statements(&method.options, "MethodOptions")?;
+            if !options.is_empty() {
+                text = self.block(&text, &[options])?;
+            }
+            methods.extend([text.trim_end(), ";\n"]);
         }
         let options = self.print_option_statements(&service.options, "ServiceOptions")?;
-        self.block(&format!("service {}", service.name), &sections([options, methods]))
+        self.block(&format!("service {}", service.name), &[options, methods])
     }
 
     fn print_option_statements(&mut self, encoded: &[u8], kind: &str) -> Result<String, FormatError> {
-        let options = self.read_options(encoded, kind)?;
+        let settings = options::read(encoded, kind, self.symbols, self.budget)?;
+        let options = self.print_settings(settings);
         Ok(options.iter().map(|option| format!("option {option};\n")).collect())
     }
 
-    fn read_options(&mut self, encoded: &[u8], kind: &str) -> Result<Vec<String>, FormatError> {
-        let mut settings = options::read(encoded, kind, self.symbols, self.budget)?;
-        if self.style == Style::Normalized {
-            settings.sort_by_cached_key(|setting| setting.name());
+    fn bracketed(&self, settings: Vec<Setting>) -> String {
+        match &self.print_settings(settings)[..] {
+            [] => String::new(),
+            [single] => format!(" [{single}]"),
+            several => format!(" [\n{}]", indented(&several.join(",\n"))),
         }
-        Ok(settings.iter().map(ToString::to_string).collect())
     }
 
-    fn block(&mut self, head: &str, body: &str) -> Result<String, FormatError> {
-        self.budget.spend(2 + body.len() / 16)?;
-        if body.is_empty() {
-            return Ok(format!("{head} {{}}\n"));
+    fn print_settings(&self, mut settings: Vec<Setting>) -> Vec<String> {
+        match self.style {
+            Style::Text(_) | Style::Descriptor => {}
+            Style::Abridged => settings.retain(|setting| !setting.is_custom()),
+            Style::Normalized | Style::Compared => settings = options::normalize(settings, self.symbols),
         }
-        Ok(format!("{head} {{\n{}}}\n", indented(body)))
+        settings.iter().map(ToString::to_string).collect()
+    }
+
+    /// Each section is empty, or ends with a line break.
+    fn block(&mut self, head: &str, sections: &[String]) -> Result<String, FormatError> {
+        let mut text = format!("{head} {{");
+        for section in sections.iter().filter(|section| !section.is_empty()) {
+            text.extend(["\n", &indented(section)]);
+        }
+        self.budget.spend(2 + text.len() / 16)?;
+        Ok(text + "}\n")
     }
 }
 
-/// Whether `map<K, V>` declares exactly this field and this message.
+/// Whether `map<K, V>` declares such a field and such a message.
 fn is_entry_of(entry: &Message, field: &Field) -> bool {
     field.label() == Label::Repeated
-        && entry.name == camel_case(&format!("_{}_entry", field.name))
         && matches!(&entry.fields[..], [key, value] if key.number() == 1 && value.number() == 2)
         && options::is_compiled_map_entry(entry)
+}
+
+/// The shortest spelling of the nearest number of 32 bits.
+fn as_float(number: &str) -> Option<String> {
+    Some(plain_number(number)?.parse::<f32>().ok()?.to_string())
 }
 
 /// As `protoc` derives a field's name in JSON.
@@ -285,7 +390,7 @@ fn camel_case(name: &str) -> String {
 }
 
 /// Public imports go last.
-fn print_imports(file: &File) -> String {
+fn print_imports(file: &File, style: Style<'_>) -> String {
     let public_indexes: HashSet<&i32> = file.public_imports.iter().collect();
     let weak_indexes: HashSet<&i32> = file.weak_imports.iter().collect();
     let mut private = String::new();
@@ -294,54 +399,62 @@ fn print_imports(file: &File) -> String {
         let path = quoted(path.as_bytes());
         if public_indexes.contains(&index) {
             public += &format!("import public {path};\n");
-        } else if weak_indexes.contains(&index) {
-            private += &format!("import weak {path};\n");
-        } else {
+        } else if !weak_indexes.contains(&index) {
             private += &format!("import {path};\n");
+        } else if !style.is_compared() {
+            private += &format!("import weak {path};\n");
         }
     }
     private + &public
 }
 
-fn print_reserved(ranges: &[Range], print: impl Fn(&Range) -> String, names: &[String]) -> String {
-    let names = names.iter().map(|name| quoted(name.as_bytes()));
-    let reserved = ranges.iter().map(print).chain(names);
-    reserved.map(|reserved| format!("reserved {reserved};\n")).collect()
+/// A range or a name in a statement that can have several.
+struct Listed<'a> {
+    text: String,
+    place: Place<'a>,
 }
 
-fn message_range(range: &Range) -> String {
-    print_range(range.start(), range.end().saturating_sub(1), FIELD_NUMBER_MAX)
+/// The statements are those of the text. Without a text, each item has its own.
+fn print_lists(keyword: &str, mut items: Vec<Listed<'_>>) -> String {
+    items.sort_by_cached_key(|item| item.place.offset());
+    let mut text = String::new();
+    for statement in items.split_inclusive(|item| !item.place.is_before_comma()) {
+        let texts: Vec<&str> = statement.iter().map(|item| item.text.as_str()).collect();
+        text += &format!("{keyword} {};\n", texts.join(", "));
+    }
+    text
 }
 
-fn print_range(first: i32, last: i32, max: i32) -> String {
+fn print_reserved<'a>(
+    ranges: impl Iterator<Item = (Place<'a>, &'a Range)>,
+    print: impl Fn(&Range, &Place<'_>) -> String,
+    names: impl Iterator<Item = (Place<'a>, &'a String)>,
+) -> String {
+    let ranges = ranges.map(|(place, range)| Listed {
+        text: print(range, &place),
+        place,
+    });
+    let names = names.map(|(place, name)| Listed {
+        text: quoted(name.as_bytes()),
+        place,
+    });
+    print_lists("reserved", ranges.chain(names).collect())
+}
+
+fn message_range(range: &Range, place: &Place<'_>) -> String {
+    print_range(range.start(), range.end().saturating_sub(1), FIELD_NUMBER_MAX, place)
+}
+
+fn print_range(first: i32, last: i32, max: i32, place: &Place<'_>) -> String {
+    let is_written_with_end = || place.tokens().into_iter().flatten().any(|token| token == "to");
     match last {
-        _ if last == first => first.to_string(),
+        _ if last == first && !is_written_with_end() => first.to_string(),
         _ if last >= max => format!("{first} to max"),
         _ => format!("{first} to {last}"),
     }
 }
 
-fn bracketed(options: &[String]) -> String {
-    match options {
-        [] => String::new(),
-        [single] => format!(" [{single}]"),
-        several => format!(" [\n{}]", indented(&several.join(",\n"))),
-    }
-}
-
+/// Confluent's registry indents empty lines too.
 fn indented(text: &str) -> String {
-    let indent = |line: &str| {
-        if line.is_empty() {
-            "\n".to_owned()
-        } else {
-            format!("  {line}\n")
-        }
-    };
-    text.lines().map(indent).collect()
-}
-
-/// Each section is empty, or ends with a line break.
-fn sections(sections: impl IntoIterator<Item = String>) -> String {
-    let filled: Vec<String> = sections.into_iter().filter(|section| !section.is_empty()).collect();
-    filled.join("\n")
+    text.lines().flat_map(|line| ["  ", line, "\n"]).collect()
 }

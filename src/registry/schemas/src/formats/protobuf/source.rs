@@ -1,14 +1,18 @@
 //! Reads a schema and its imports into descriptors. Imports come from the schema's references and
 //! from built-in files, never from the disk.
 
-use std::{collections::HashSet, sync::LazyLock};
+use std::{collections::HashSet, fmt::Display};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use millrace_values::{ProtobufTokens, built_in_file, measure_descriptor};
+use millrace_values::{ProtobufTokens, measure_descriptor};
 use prost::Message;
-use prost_types::FileDescriptorProto;
 
-use super::descriptor::File;
+use super::{
+    adapt::{Adapted, adapt},
+    built_in,
+    descriptor::{File, ProtoFile},
+    spelling::{Origin, Spelling},
+};
 use crate::{
     formats::{
         error::{FormatError, refuse},
@@ -17,8 +21,9 @@ use crate::{
     limits::{FULL_NAME_BYTES_MAX, PROTOBUF_TOKENS_MAX},
 };
 
-/// It defines the options, so every schema needs it.
-const DESCRIPTOR_PATH: &str = "google/protobuf/descriptor.proto";
+/// Neither protox nor prost-reflect reads editions, nor does the parser in Confluent's registry and Java clients.
+const EDITIONS_REFUSAL: &str = "Protobuf's editions are not supported; begin the file with `syntax = \"proto3\";`, \
+    remove its `features` options, and write `optional` before each field that must track its presence";
 /// The steps of loading a built-in file.
 const BUILT_IN_STEPS: usize = 200;
 /// The parser copies the options of an `extensions` statement for each of its ranges.
@@ -26,28 +31,9 @@ const COPIED_TOKENS_MAX: usize = 100_000;
 /// Bytes of a long token that count as one more.
 const TOKEN_BYTES: usize = 32;
 
-/// The options with which Confluent's clients tag fields.
-const META_PATH: &str = "confluent/meta.proto";
-const META: &str = r#"syntax = "proto3"; package confluent; import "google/protobuf/descriptor.proto";
-    message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; }
-    extend google.protobuf.FileOptions { Meta file_meta = 1088; }
-    extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
-    extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
-    extend google.protobuf.EnumOptions { Meta enum_meta = 1088; }
-    extend google.protobuf.EnumValueOptions { Meta enum_value_meta = 1088; }"#;
-
-static DESCRIPTOR_FILE: LazyLock<File> =
-    LazyLock::new(|| convert(built_in_file(DESCRIPTOR_PATH).expect("the file is built in")));
-
-pub(super) struct ProtoFile {
-    /// Empty for the schema's own file.
-    pub(super) path: String,
+pub(super) struct ParsedText {
     pub(super) file: File,
-}
-
-/// The definitions of options, which are there whether or not a schema imports them.
-pub(super) fn descriptor_file() -> &'static File {
-    &DESCRIPTOR_FILE
+    pub(super) spelling: Spelling,
 }
 
 /// Every text has a space or a `;`, which Base64 does not.
@@ -56,13 +42,12 @@ pub(crate) fn is_descriptor(text: &str) -> bool {
     !text.trim().is_empty() && text.trim().bytes().all(is_base64)
 }
 
-/// The first source is the schema's own. An import that cannot be found has no source.
+/// The first source is `file`. An import that cannot be found has no source.
 pub(super) fn load(
-    text: &str,
+    file: File,
     references: &[Referenced<'_>],
     budget: &mut Budget,
 ) -> Result<Vec<ProtoFile>, FormatError> {
-    let file = parse(text, budget)?;
     let mut waiting = file.imports.clone();
     let mut seen = HashSet::new();
     let path = String::new();
@@ -73,8 +58,11 @@ pub(super) fn load(
             continue;
         }
         let file = match references.iter().find(|reference| reference.name == path) {
-            Some(reference) => Some(parse(reference.text, budget)?),
-            None => built_in(&path, budget)?,
+            Some(reference) => Some(parse_reference(reference, budget)?),
+            None => {
+                budget.spend(BUILT_IN_STEPS)?;
+                built_in::file(&path)
+            }
         };
         if let Some(file) = file {
             waiting.extend(file.imports.iter().cloned());
@@ -84,20 +72,22 @@ pub(super) fn load(
     Ok(sources)
 }
 
-fn built_in(path: &str, budget: &mut Budget) -> Result<Option<File>, FormatError> {
-    budget.spend(BUILT_IN_STEPS)?;
-    match path {
-        META_PATH => parse_text(META, budget).map(Some),
-        DESCRIPTOR_PATH => Ok(Some(DESCRIPTOR_FILE.clone())),
-        _ => Ok(built_in_file(path).map(convert)),
-    }
+fn parse_reference(reference: &Referenced<'_>, budget: &mut Budget) -> Result<File, FormatError> {
+    let parsed = if is_descriptor(reference.text) {
+        parse_descriptor(reference.text)
+    } else {
+        parse_text(reference.text, Origin::File, budget).map(|parsed| parsed.file)
+    };
+    parsed.map_err(|error| match error {
+        FormatError::Invalid { reason } => {
+            FormatError::invalid(format_args!("in the reference `{}`: {reason}", reference.name))
+        }
+        limit => limit,
+    })
 }
 
-fn parse(text: &str, budget: &mut Budget) -> Result<File, FormatError> {
-    if !is_descriptor(text) {
-        return parse_text(text, budget);
-    }
-    let malformed = |cause: &dyn std::fmt::Display| {
+pub(super) fn parse_descriptor(text: &str) -> Result<File, FormatError> {
+    let malformed = |cause: &dyn Display| {
         FormatError::invalid(format_args!(
             "it is neither a .proto file nor a descriptor in Base64: {cause}"
         ))
@@ -105,48 +95,60 @@ fn parse(text: &str, budget: &mut Budget) -> Result<File, FormatError> {
     let encoded = BASE64_STANDARD.decode(text.trim()).map_err(|error| malformed(&error))?;
     measure_descriptor(&encoded).map_err(|error| malformed(&error))?;
     let file = File::decode(encoded.as_slice()).map_err(|error| malformed(&error))?;
-    if !["", "proto2", "proto3"].contains(&file.syntax.as_str()) {
-        refuse!("the syntax `{}` is not supported; use proto2 or proto3", file.syntax);
+    match file.syntax.as_str() {
+        "" | "proto2" | "proto3" => Ok(file),
+        "editions" => refuse!("{EDITIONS_REFUSAL}"),
+        other => refuse!("the syntax `{other}` is not supported; use proto2 or proto3"),
     }
-    Ok(file)
 }
 
-pub(super) fn parse_text(text: &str, budget: &mut Budget) -> Result<File, FormatError> {
-    let text = text.trim_start_matches('\u{feff}');
-    budget.spend(measure(text)?)?;
-    let parsed = protox_parse::parse("schema", text).map_err(|error| explain(&error, text))?;
-    Ok(convert(parsed))
+pub(super) fn parse_text(text: &str, origin: Origin, budget: &mut Budget) -> Result<ParsedText, FormatError> {
+    let mut spelling = Spelling {
+        text: text.trim_start_matches('\u{feff}').to_owned(),
+        origin,
+        spans: Vec::new(),
+    };
+    budget.spend(measure(&spelling)?)?;
+    let adapted = adapt(&spelling)?;
+    let mut parsed = protox_parse::parse("", &adapted.text).map_err(|error| explain(&error, &adapted, &spelling))?;
+    spelling.spans = adapted.original_spans(parsed.source_code_info.take().unwrap_or_default().location);
+    if ProtobufTokens(text).next() == Some("syntax") {
+        parsed.syntax.get_or_insert_with(|| "proto2".to_owned());
+    }
+    let file = File::from(parsed);
+    Ok(ParsedText { file, spelling })
 }
 
-fn explain(error: &protox_parse::ParseError, text: &str) -> FormatError {
-    // The parser's `Debug` is its message after the name, line and column.
-    let message = format!("{error:?}");
-    let is_in_string = error
-        .span()
-        .and_then(|span| text.get(span))
+fn explain(error: &protox_parse::ParseError, adapted: &Adapted, spelling: &Spelling) -> FormatError {
+    let Some(span) = error.span() else {
+        return spelling.refusal_at(spelling.text.trim_end().len(), error);
+    };
+    let offset = adapted.original_offset(span.start);
+    let is_in_string = adapted
+        .text
+        .get(span)
         .is_some_and(|found| found.starts_with(['"', '\'']));
-    match message.strip_suffix("invalid group name") {
+    match error.to_string().as_str() {
         // protox-parse 0.10 has this message for an import too.
-        Some(place) if is_in_string => FormatError::invalid(format_args!(
-            "{place}an import needs a relative path without backslashes, `.` or `..`"
-        )),
-        _ => FormatError::invalid(message),
+        "invalid group name" if is_in_string => spelling.refusal_at(
+            offset,
+            "an import needs a relative path without backslashes, `.` or `..`",
+        ),
+        message => spelling.refusal_at(offset, message),
     }
-}
-
-fn convert(mut file: FileDescriptorProto) -> File {
-    file.source_code_info = None;
-    File::decode(file.encode_to_vec().as_slice()).expect("both types describe one message, of at most 32 levels")
 }
 
 /// Bounds what the parser will take, and returns the number of tokens. The parser copies the name of
 /// an `extend` for each of its fields, and options for each range of `extensions`.
-fn measure(text: &str) -> Result<usize, FormatError> {
+fn measure(spelling: &Spelling) -> Result<usize, FormatError> {
     let mut token_count = 0;
     let mut previous = "";
     let mut name_bytes = 0;
     let mut ranges = ExtensionRanges::default();
-    for token in ProtobufTokens(text) {
+    let mut tokens = ProtobufTokens(&spelling.text);
+    while let Some(token) = tokens.next() {
+        let offset = spelling.text.len() - tokens.0.len() - token.len();
+        let refusal = |reason: &dyn Display| spelling.refusal_at(offset, reason);
         token_count += 1;
         if token_count > PROTOBUF_TOKENS_MAX {
             return Err(FormatError::TooMany {
@@ -155,24 +157,22 @@ fn measure(text: &str) -> Result<usize, FormatError> {
             });
         }
         if token_count == 1 && token == "edition" {
-            refuse!("Protobuf editions are not supported; use proto2 or proto3");
+            return Err(refusal(&EDITIONS_REFUSAL));
         }
         // After either of these, the parser would see other tokens than this function does.
         if token == "#" {
-            refuse!("a comment begins with `#`; begin it with `//`");
+            return Err(refusal(&"a comment begins with `#`; begin it with `//`"));
         }
         if token.contains('\n') {
-            refuse!(
-                "a string does not end on its line: {}",
-                token.lines().next().unwrap_or_default()
-            );
+            return Err(refusal(&"a string does not end on its line; add its closing quote"));
         }
         let continues_name = token == "." || previous == ".";
         name_bytes = token.len() + if continues_name { name_bytes } else { 0 };
         if name_bytes > FULL_NAME_BYTES_MAX && !token.starts_with(['"', '\'']) {
-            refuse!("a name has more than {FULL_NAME_BYTES_MAX} bytes; shorten it");
+            let reason = format!("a name has more than {FULL_NAME_BYTES_MAX} bytes; shorten it");
+            return Err(refusal(&reason));
         }
-        ranges.read(token)?;
+        ranges.read(token).map_err(|error| refusal(&error))?;
         previous = token;
     }
     Ok(token_count)

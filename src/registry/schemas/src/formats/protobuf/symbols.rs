@@ -6,8 +6,8 @@ use std::collections::HashMap;
 use indexmap::IndexMap;
 
 use super::{
-    descriptor::{Enum, Field, File, Message},
-    source::{ProtoFile, descriptor_file},
+    built_in::implied_files,
+    descriptor::{Enum, Field, File, Message, ProtoFile},
 };
 use crate::{
     formats::{
@@ -59,7 +59,7 @@ impl<'a> Symbols<'a> {
             declared: IndexMap::new(),
             extensions: HashMap::new(),
         };
-        for file in sources.iter().map(|source| &source.file).chain([descriptor_file()]) {
+        for file in sources.iter().map(|source| &source.file).chain(implied_files()) {
             let items = items(&file.messages, &file.enums, &file.extensions);
             symbols.declare(file, &file.package, items, budget)?;
         }

@@ -1,10 +1,10 @@
-//! Compiles the options of one declaration. An option that no import defines, or whose value does not
-//! fit its type, stays as the parser has left it.
+//! Compiles the options of one declaration.
 
+use prost::Message as _;
 use prost_types::uninterpreted_option::NamePart;
 
 use super::{
-    read::uninterpreted,
+    read::{decode_uninterpreted, setting_of},
     value::{DEPTH_MAX, UNINTERPRETED, Value},
     wire,
 };
@@ -17,12 +17,22 @@ use crate::formats::{
     work::Budget,
 };
 
+/// What becomes of an option that no import defines, or whose value does not fit its type.
+#[derive(Clone, Copy)]
+pub(crate) enum Uncompiled {
+    /// It stays as the parser has left it, with its full name if that is known.
+    Kept,
+    /// Protobuf's library for C++ refuses a descriptor that has one.
+    Dropped,
+}
+
 /// `kind` is the name of a message in `descriptor.proto`, such as `FieldOptions`. The names of
 /// extensions are looked up from `scope`.
 pub(crate) fn interpret(
     mut encoded: &[u8],
     kind: &str,
     scope: &str,
+    uncompiled: Uncompiled,
     symbols: &Symbols<'_>,
     budget: &mut Budget,
 ) -> Result<Vec<u8>, FormatError> {
@@ -37,10 +47,19 @@ pub(crate) fn interpret(
             compiled.extend_from_slice(unchanged);
             continue;
         }
-        let setting = uninterpreted(field.payload)?;
+        let mut option = decode_uninterpreted(field.payload)?;
+        let setting = setting_of(option.clone())?;
         match compiler.encode_path(&format!("google.protobuf.{kind}"), &setting.path, &setting.value) {
             Ok(bytes) => compiled.extend(bytes),
-            Err(OptionFailure::Unknown) => compiled.extend_from_slice(unchanged),
+            Err(OptionFailure::Unknown) if matches!(uncompiled, Uncompiled::Dropped) => {}
+            Err(OptionFailure::Unknown) => {
+                for part in option.name.iter_mut().filter(|part| part.is_extension) {
+                    if let Some(symbol) = symbols.find_extension(&part.name_part, scope, compiler.budget)? {
+                        symbol.name.clone_into(&mut part.name_part);
+                    }
+                }
+                wire::put_bytes(UNINTERPRETED, &option.encode_to_vec(), &mut compiled);
+            }
             Err(OptionFailure::Limit(error)) => return Err(error),
         }
     }
@@ -139,20 +158,26 @@ impl<'a> Compiler<'a> {
     ) -> Result<(), OptionFailure> {
         let number = member.field.number().cast_unsigned();
         let scalar = member.field.field_type();
+        // Confluent's registry normalizes `(a).b.c = 1, (a).b.d = 2` to a list for `b`, whose parts merge.
+        let is_message = matches!(member.named_type.map(|symbol| symbol.item), Some(Item::Message(_)));
         match (value, member.named_type) {
-            (Value::List(items), _) if member.field.label() == Label::Repeated => {
+            (Value::List(items), _) if is_message || member.field.label() == Label::Repeated => {
                 for item in items {
                     self.encode_value(member, item, output)?;
                 }
             }
-            (Value::Message(entries), Some(message)) if matches!(message.item, Item::Message(_)) => {
+            (Value::Message(entries), Some(message)) if is_message => {
                 let mut encoded = Vec::new();
-                for entry in entries {
-                    let inner = match entry.name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
+                for (name, value) in &entries.0 {
+                    let inner = match name.strip_prefix('[').and_then(|name| name.strip_suffix(']')) {
                         Some(extension) => self.find_extension(message.name, extension)?,
-                        None => self.find_field(message.name, &entry.name)?,
+                        // Confluent's registry normalizes `(a).(b) = 1` to `(a) = { b: 1 }`, without the brackets.
+                        None => match self.find_field(message.name, name) {
+                            Err(OptionFailure::Unknown) => self.find_extension(message.name, name)?,
+                            found => found?,
+                        },
                     };
-                    self.encode_value(&inner, &entry.value, &mut encoded)?;
+                    self.encode_value(&inner, value, &mut encoded)?;
                 }
                 wire::put_bytes(number, &encoded, output);
             }

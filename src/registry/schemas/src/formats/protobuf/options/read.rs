@@ -7,7 +7,7 @@ use prost_types::{MessageOptions, UninterpretedOption, uninterpreted_option::Nam
 
 use super::{
     text,
-    value::{DEPTH_MAX, NamedValue, Setting, UNINTERPRETED, Value},
+    value::{DEPTH_MAX, Entries, Setting, UNINTERPRETED, Value},
     wire::{self, Payload},
 };
 use crate::formats::{
@@ -19,7 +19,8 @@ use crate::formats::{
     work::Budget,
 };
 
-/// `kind` is the name of a message in `descriptor.proto`, such as `FieldOptions`.
+/// `kind` is the name of a message in `descriptor.proto`, such as `FieldOptions`. Compiled options come in the order
+/// in which that message declares them, as in Confluent's registry, and then the others.
 pub(crate) fn read(
     encoded: &[u8],
     kind: &str,
@@ -28,22 +29,28 @@ pub(crate) fn read(
 ) -> Result<Vec<Setting>, FormatError> {
     let mut reader = OptionReader { symbols, budget };
     let mut settings = Vec::new();
-    for (number, payloads) in reader.split(encoded)? {
-        if number == UNINTERPRETED {
-            for payload in payloads {
-                settings.push(uninterpreted(payload)?);
-            }
-            continue;
-        }
-        let member = reader.find_member(&format!("google.protobuf.{kind}"), number)?;
+    let mut fields = reader.split(encoded)?;
+    let uncompiled = fields.remove(&UNINTERPRETED).unwrap_or_default();
+    let mut compiled = Vec::new();
+    for (number, payloads) in fields {
+        compiled.push((
+            reader.find_member(&format!("google.protobuf.{kind}"), number)?,
+            payloads,
+        ));
+    }
+    compiled.sort_by_key(|(member, _)| member.position.unwrap_or(usize::MAX));
+    for (member, payloads) in compiled {
         let part = NamePart {
             name_part: member.name.to_owned(),
-            is_extension: member.is_extension,
+            is_extension: member.position.is_none(),
         };
         for value in reader.read_values(&member, &payloads, 0)? {
             let path = vec![part.clone()];
             settings.push(Setting { path, value });
         }
+    }
+    for payload in uncompiled {
+        settings.push(setting_of(decode_uninterpreted(payload)?)?);
     }
     Ok(settings)
 }
@@ -62,11 +69,14 @@ pub(crate) fn is_map_entry(message: &Message) -> bool {
     options.map_entry() || options.uninterpreted_option.iter().any(says_so)
 }
 
-pub(super) fn uninterpreted(payload: Payload<'_>) -> Result<Setting, FormatError> {
+pub(super) fn decode_uninterpreted(payload: Payload<'_>) -> Result<UninterpretedOption, FormatError> {
     let Payload::Bytes(encoded) = payload else {
         return Err(wire::malformed("it is not a message"));
     };
-    let option = UninterpretedOption::decode(encoded).map_err(wire::malformed)?;
+    UninterpretedOption::decode(encoded).map_err(wire::malformed)
+}
+
+pub(super) fn setting_of(option: UninterpretedOption) -> Result<Setting, FormatError> {
     let word = (option.identifier_value)
         .or(option.positive_int_value.map(|number| number.to_string()))
         .or(option.negative_int_value.map(|number| number.to_string()))
@@ -75,7 +85,7 @@ pub(super) fn uninterpreted(payload: Payload<'_>) -> Result<Setting, FormatError
             .map(|number| wire::word_of(Type::Double, number.to_bits())));
     let value = match word.map(Value::Word).or(option.string_value.map(Value::String)) {
         Some(scalar) => scalar,
-        None => text::parse_message(&option.aggregate_value.unwrap_or_default())?,
+        None => text::parse_aggregate(&option.aggregate_value.unwrap_or_default())?,
     };
     let path = option.name;
     Ok(Setting { path, value })
@@ -85,7 +95,8 @@ pub(super) fn uninterpreted(payload: Payload<'_>) -> Result<Setting, FormatError
 struct MessageField<'a> {
     /// The full name of an extension.
     name: &'a str,
-    is_extension: bool,
+    /// Among the message's fields. An extension has none.
+    position: Option<usize>,
     field: &'a Field,
     scope: &'a str,
 }
@@ -113,10 +124,11 @@ impl<'a> OptionReader<'a> {
             && let Item::Message(definition) = symbol.item
         {
             self.budget.spend(definition.fields.len() / 8)?;
-            if let Some(field) = definition.fields.iter().find(|field| field.number() == number) {
+            if let Some(position) = definition.fields.iter().position(|field| field.number() == number) {
+                let field = &definition.fields[position];
                 return Ok(MessageField {
                     name: &field.name,
-                    is_extension: false,
+                    position: Some(position),
                     field,
                     scope: symbol.name,
                 });
@@ -127,7 +139,7 @@ impl<'a> OptionReader<'a> {
         {
             return Ok(MessageField {
                 name: symbol.name,
-                is_extension: true,
+                position: None,
                 field,
                 scope: symbol.scope(),
             });
@@ -191,21 +203,23 @@ impl<'a> OptionReader<'a> {
         if depth > DEPTH_MAX {
             refuse!("an option's value nests deeper than {DEPTH_MAX} levels");
         }
-        let mut entries = Vec::new();
+        let mut entries = Entries::default();
         for (number, payloads) in self.split(encoded)? {
             let member = self.find_member(message, number)?;
             let mut values = self.read_values(&member, &payloads, depth)?;
-            let name = if member.is_extension {
-                format!("[{}]", member.name)
-            } else {
-                member.name.to_owned()
-            };
+            let name = Entries::name_of(member.name, member.position.is_none());
             let value = if member.field.label() == Label::Repeated {
                 Some(Value::List(values))
             } else {
                 values.pop()
             };
-            entries.extend(value.map(|value| NamedValue { name, value }));
+            entries.0.extend(value.map(|value| (name, value)));
+        }
+        // Confluent's registry writes the value of these two parameters before their key.
+        if message == "confluent.Meta.ParamsEntry"
+            && matches!(entries.0.get("key"), Some(Value::String(key)) if key == b"precision" || key == b"scale")
+        {
+            entries.0.reverse();
         }
         Ok(Value::Message(entries))
     }

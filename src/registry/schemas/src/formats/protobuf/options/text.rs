@@ -1,63 +1,117 @@
-//! Parses an option's value in Protobuf's text format. The parser of `.proto` files leaves its tokens
-//! with a space between each two, and its strings with the escapes of `ascii::escape_default`.
+//! Parses an option's value: a scalar, a list, or a message in Protobuf's text format. Numbers keep
+//! their spelling, and the values of a repeated name become a list, as in Confluent's registry.
 
-use millrace_values::ordered_json::string_len;
+use millrace_values::ProtobufTokens;
 
-use super::value::{DEPTH_MAX, NamedValue, Value};
+use super::{
+    literal::{number_len, plain_number, quoted, unescape},
+    value::{DEPTH_MAX, Entries, Value},
+};
 use crate::formats::error::{FormatError, refuse};
 
-/// `tokens` is what stands between the braces.
-pub(super) fn parse_message(tokens: &str) -> Result<Value, FormatError> {
-    Parser {
-        rest: tokens.trim_start(),
+/// Takes the value at the start of `text`, and returns what carries it unchanged through the parser of `.proto`
+/// files: its tokens as one string in braces, which no message can be. A string or a name needs no such wrapping.
+/// After an error, `text` begins with the token that has caused it.
+pub(crate) fn take_wrapped(text: &mut &str) -> Result<Option<String>, FormatError> {
+    let mut parser = Parser::new(text);
+    if parser.is_at_string() {
+        return Ok(None);
     }
-    .parse_entries("", 0)
+    let value = parser.parse_value(0).inspect_err(|_| *text = parser.from_next)?;
+    *text = parser.rest;
+    let is_name = |word: &str| word.starts_with(char::is_alphabetic) && !word.contains('.');
+    Ok(match value {
+        Value::Word(word) if is_name(&word) => None,
+        _ => Some(format!("{{{}}}", quoted(parser.taken.as_bytes()))),
+    })
+}
+
+/// `tokens` is what the parser of `.proto` files has found between an option's braces.
+pub(super) fn parse_aggregate(tokens: &str) -> Result<Value, FormatError> {
+    let mut parser = Parser::new(tokens);
+    if !parser.is_at_string() {
+        return parser.parse_entries("", 0);
+    }
+    let wrapped = parser.parse_string()?;
+    Parser::new(&String::from_utf8_lossy(&wrapped)).parse_value(0)
 }
 
 struct Parser<'a> {
+    /// The text after the last token that was taken.
     rest: &'a str,
+    /// The same without the spaces and comments before `next`.
+    from_next: &'a str,
+    /// Empty at the end.
+    next: &'a str,
+    /// The tokens so far, each before a space.
+    taken: String,
 }
 
 impl<'a> Parser<'a> {
-    /// Empty at the end.
-    fn peek(&self) -> &'a str {
-        let len = if self.rest.starts_with('"') {
-            string_len(self.rest)
-        } else {
-            self.rest.find(' ')
+    fn new(text: &'a str) -> Self {
+        let mut parser = Self {
+            rest: text,
+            from_next: text,
+            next: "",
+            taken: String::new(),
         };
-        &self.rest[..len.unwrap_or(self.rest.len())]
+        parser.find_next();
+        parser
+    }
+
+    fn find_next(&mut self) {
+        let mut tokens = ProtobufTokens(self.rest);
+        let token = tokens.next().unwrap_or_default();
+        self.from_next = &self.rest[self.rest.len() - tokens.0.len() - token.len()..];
+        self.next = number_len(self.from_next).map_or(token, |len| &self.from_next[..len]);
     }
 
     fn take(&mut self) -> &'a str {
-        let token = self.peek();
-        self.rest = self.rest[token.len()..].trim_start();
+        let token = self.next;
+        self.taken.extend([token, " "]);
+        self.rest = &self.from_next[token.len()..];
+        self.find_next();
         token
     }
 
     fn take_if(&mut self, expected: &str) -> bool {
-        let is_next = self.peek() == expected;
+        let is_next = self.next == expected;
         if is_next {
             self.take();
         }
         is_next
     }
 
+    fn is_at_string(&self) -> bool {
+        self.next.starts_with(['"', '\''])
+    }
+
+    /// A number or a name.
     fn take_word(&mut self) -> Result<&'a str, FormatError> {
-        match self.take() {
-            word if word.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_') => Ok(word),
-            "" => refuse!("an option's value ends too early"),
-            other => refuse!("an option's value has `{other}` in place of a name or a value"),
+        let is_name = self.next.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+        match self.next {
+            word if is_name || plain_number(word).is_some() => Ok(self.take()),
+            "" => refuse!("an option's value ends too early; close its brackets"),
+            other => refuse!("an option's value has `{other}` where it needs a name, a number or a string in quotes"),
         }
     }
 
+    /// With its further parts, if it is a full name or a type's URL.
+    fn parse_word(&mut self) -> Result<String, FormatError> {
+        let mut word = self.take_word()?.to_owned();
+        while matches!(self.next, "." | "/") {
+            word += self.take();
+            word += self.take_word()?;
+        }
+        Ok(word)
+    }
+
     fn parse_entries(&mut self, end: &str, depth: usize) -> Result<Value, FormatError> {
-        let mut entries = Vec::new();
+        let mut entries = Entries::default();
         while !self.take_if(end) {
             let name = self.parse_name()?;
             self.take_if(":");
-            let value = self.parse_value(depth + 1)?;
-            entries.push(NamedValue { name, value });
+            entries.add(name, self.parse_value(depth + 1)?);
             _ = self.take_if(",") || self.take_if(";");
         }
         Ok(Value::Message(entries))
@@ -65,22 +119,29 @@ impl<'a> Parser<'a> {
 
     fn parse_name(&mut self) -> Result<String, FormatError> {
         if !self.take_if("[") {
-            return Ok(self.take_word()?.to_owned());
+            return self.parse_word();
         }
-        let mut name = format!("[{}", self.take_word()?);
-        while matches!(self.peek(), "." | "/") {
-            name += self.take();
-            name += self.take_word()?;
-        }
+        let root = if self.take_if(".") { "." } else { "" };
+        let name = format!("[{root}{}", self.parse_word()?);
         if !self.take_if("]") {
             refuse!("the name `{name}` in an option's value needs a `]`");
         }
         Ok(name + "]")
     }
 
+    /// Adjacent strings are one.
+    fn parse_string(&mut self) -> Result<Vec<u8>, FormatError> {
+        let mut bytes = Vec::new();
+        while self.is_at_string() {
+            unescape(self.next, &mut bytes)?;
+            self.take();
+        }
+        Ok(bytes)
+    }
+
     fn parse_value(&mut self, depth: usize) -> Result<Value, FormatError> {
         if depth > DEPTH_MAX {
-            refuse!("an option's value nests deeper than {DEPTH_MAX} levels");
+            refuse!("an option's value nests deeper than {DEPTH_MAX} levels; flatten it");
         }
         if self.take_if("{") {
             return self.parse_entries("}", depth);
@@ -96,37 +157,10 @@ impl<'a> Parser<'a> {
             }
             return Ok(Value::List(items));
         }
-        if self.peek().starts_with('"') {
-            let mut bytes = Vec::new();
-            while self.peek().starts_with('"') {
-                unescape(self.take(), &mut bytes);
-            }
-            return Ok(Value::String(bytes));
+        if self.is_at_string() {
+            return self.parse_string().map(Value::String);
         }
         let sign = if self.take_if("-") { "-" } else { "" };
-        Ok(Value::Word(format!("{sign}{}", self.take_word()?)))
-    }
-}
-
-fn unescape(literal: &str, unescaped: &mut Vec<u8>) {
-    let mut bytes = literal.bytes().skip(1);
-    while let Some(byte) = bytes.next().filter(|byte| *byte != b'"') {
-        if byte != b'\\' {
-            unescaped.push(byte);
-            continue;
-        }
-        unescaped.extend(bytes.next().map(|escaped| match escaped {
-            b'n' => b'\n',
-            b'r' => b'\r',
-            b't' => b'\t',
-            b'x' => {
-                let digits = bytes
-                    .by_ref()
-                    .take(2)
-                    .filter_map(|digit| char::from(digit).to_digit(16));
-                digits.fold(0, |value, digit| value * 16 + digit as u8)
-            }
-            other => other,
-        }));
+        Ok(Value::Word(format!("{sign}{}", self.parse_word()?)))
     }
 }

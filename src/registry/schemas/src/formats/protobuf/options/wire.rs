@@ -2,6 +2,7 @@
 
 use prost::encoding::{WireType, decode_key, decode_varint, encode_key, encode_varint};
 
+use super::literal::plain_number;
 use crate::formats::{
     error::{FormatError, refuse},
     protobuf::descriptor::Type,
@@ -84,6 +85,8 @@ pub(super) fn word_of(scalar: Type, bits: u64) -> String {
 
 /// `None` if the word is no value of the type.
 pub(super) fn bits_of(scalar: Type, word: &str) -> Option<u64> {
+    let plain = plain_number(word);
+    let word = plain.as_deref().unwrap_or(word);
     let zigzag = |value: i64| (value << 1 ^ value >> 63).cast_unsigned();
     Some(match scalar {
         Type::Bool if ["true", "True", "t", "1"].contains(&word) => 1,
