@@ -1,12 +1,9 @@
 //! What differs between two images: a shard that has installed the earlier one looks only at this
 //! to install the later one.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 use millrace_engine::PartitionKey;
-use uuid::Uuid;
-
-use super::Image;
 
 /// Partitions that a delta names; one with more says that any may have changed.
 const NAMED_MAX: usize = 100_000;
@@ -57,25 +54,5 @@ impl Delta {
     #[must_use]
     pub fn since(&self, version: u64) -> Option<&BTreeSet<PartitionKey>> {
         (self.from == Some(version)).then_some(&self.partitions)
-    }
-
-    /// Names and ids of the topics that `before` has and `after` has not, where the delta is the
-    /// one between these images.
-    #[must_use]
-    pub fn removed_topics(&self, before: &Image, after: &Image) -> HashSet<(String, Uuid)> {
-        let is_gone = |id| after.topic_by_id(id).is_none();
-        match self.since(before.version) {
-            None => {
-                let gone = before.topics().filter(|t| is_gone(&t.id));
-                gone.map(|t| (t.name.clone(), t.id)).collect()
-            }
-            Some(partitions) => {
-                let mut topics: Vec<_> = partitions.iter().map(|key| key.topic).collect();
-                topics.dedup();
-                let gone = topics.iter().filter(|id| is_gone(id));
-                gone.filter_map(|id| Some((before.topic_by_id(id)?.name.clone(), *id)))
-                    .collect()
-            }
-        }
     }
 }

@@ -1,8 +1,9 @@
 //! What the committed records add up to. Nobody edits an image: records make the next one.
 
-mod rule_usage;
-
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
 
 use imbl::{GenericHashMap, OrdMap, OrdSet, shared_ptr::DefaultSharedPtr};
 use millrace_engine::{LeaderEpoch, PartitionKey, collections::cow_vec::CowVec};
@@ -98,13 +99,13 @@ pub struct Image {
     pub feature_level: u16,
     members: Arc<BTreeMap<NodeId, Member>>,
     brokers: Arc<BTreeMap<NodeId, Broker>>,
-    names: OrdMap<Arc<str>, Uuid>,
+    pub(super) names: OrdMap<Arc<str>, Uuid>,
     /// Topic by its name with '.' and '_' folded into one ([`folded`]).
     folded: OrdMap<Arc<str>, Uuid>,
     /// Number of partitions of all topics.
     partition_count: usize,
-    by_id: SharedMap<Uuid, Arc<TopicImage>>,
-    configs: Configs,
+    pub(super) by_id: SharedMap<Uuid, Arc<TopicImage>>,
+    pub(super) configs: Configs,
     /// Producer ids below it are reserved.
     pub next_producer_id: i64,
     acls: Arc<Acls>,
@@ -119,7 +120,7 @@ pub struct Image {
     facts: facts::Table,
     pins: OrdMap<Uuid, Vec<u32>>,
     closed: OrdSet<Uuid>,
-    rules: Rules,
+    pub(super) rules: Rules,
 }
 
 impl Image {
@@ -352,6 +353,18 @@ impl Image {
     #[must_use]
     pub fn is_distant(&self, node: NodeId) -> bool {
         self.facts.distant.contains(&node)
+    }
+
+    /// Names and ids of the topics that `before` has and this image has not. `delta` is the one between the two.
+    #[must_use]
+    pub fn topics_removed_since(&self, before: &Self, delta: &Delta) -> HashSet<(String, Uuid)> {
+        let mut touched: Vec<Uuid> = match delta.since(before.version) {
+            None => before.by_id.keys().copied().collect(),
+            Some(partitions) => partitions.iter().map(|key| key.topic).collect(),
+        };
+        touched.dedup();
+        let gone = touched.into_iter().filter(|id| self.topic_by_id(id).is_none());
+        (gone.filter_map(|id| Some((before.topic_by_id(&id)?.name.clone(), id)))).collect()
     }
 
     /// The image that results from more records.

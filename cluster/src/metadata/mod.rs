@@ -23,6 +23,7 @@ mod request_time;
 pub mod restore;
 mod row_text;
 pub mod rows;
+mod rule_usage;
 pub mod rules;
 pub(crate) mod skip;
 pub mod tier;

@@ -209,8 +209,8 @@ proptest! {
                 None => held = hold_all(&image),
             }
             prop_assert_eq!(&held, &hold_all(&image));
-            let removed = Delta::everything().removed_topics(&seen, &image);
-            let found = delta.removed_topics(&seen, &image);
+            let removed = image.topics_removed_since(&seen, &Delta::everything());
+            let found = image.topics_removed_since(&seen, &delta);
             // One that never had a partition leaves nothing behind.
             let was_empty = |name: &str| seen.topic(name).is_some_and(|t| t.partitions.is_empty());
             prop_assert!(removed.iter().all(|topic| found.contains(topic) || was_empty(&topic.0)));

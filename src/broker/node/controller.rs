@@ -396,7 +396,7 @@ impl ControllerDriver {
             let before = node.context.view();
             let (view, changed) = self.next_view(&node.context.shared);
             self.keep_promises(node, &view.image).await;
-            let removed = changed.removed_topics(&before.image, &view.image);
+            let removed = view.image.topics_removed_since(&before.image, &changed);
             if let Some(reason) = refusal(node, (&before, &view), &changed, &removed).await {
                 self.quorum.end(reason);
                 let context = &node.context;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::{Image, TopicImage};
-use crate::metadata::{
+use super::{
+    Image, TopicImage,
     record::ConfigResource,
     rules::{self, Rule, Rules, SizeDefaults, SizeSettings, Usage},
 };
