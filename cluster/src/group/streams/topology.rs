@@ -147,6 +147,16 @@ impl Subtopology {
     }
 }
 
+/// The order in which subtopologies size their repartition topics. It matters if one reads both the output of another
+/// and a topic with fewer partitions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SizingOrder {
+    /// By the numbers that their ids are, as in the classic protocol.
+    Numbers,
+    /// By their ids as text, with "10" before "9". Version 0.5 has created topics so.
+    Text,
+}
+
 /// A valid topology.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
@@ -203,7 +213,7 @@ impl Topology {
 
     fn check_repartitions(&self) -> Result<(), TopologyError> {
         let written = BTreeSet::from_iter(self.subtopologies.iter().flat_map(|one| &one.repartition_sinks));
-        let counts = self.input_counts(|_| 1);
+        let counts = self.input_counts(SizingOrder::Numbers, |_| 1);
         for topic in self.subtopologies.iter().flat_map(|one| &one.repartition_sources) {
             let topic = &topic.name;
             if !written.contains(topic) {
@@ -217,23 +227,26 @@ impl Topology {
     }
 
     /// The partitions of each input, before co-partitioning. A repartition topic without a stated count
-    /// gets the largest that is known among its writer's inputs.
-    ///
-    /// Subtopologies are visited in rounds by their ids, as in Kafka. Another order could give a topic
-    /// that exists since the classic protocol another count.
-    pub(super) fn input_counts(&self, of_source: impl Fn(&str) -> i32) -> BTreeMap<&str, i32> {
+    /// gets the largest that is known among its writer's inputs. Subtopologies are visited in rounds.
+    pub(super) fn input_counts(&self, order: SizingOrder, of_source: impl Fn(&str) -> i32) -> BTreeMap<&str, i32> {
         let mut counts = BTreeMap::new();
         for one in &self.subtopologies {
             counts.extend(one.sources.iter().map(|name| (name.as_str(), of_source(name))));
             let stated = one.repartition_sources.iter().filter(|topic| topic.partitions > 0);
             counts.extend(stated.map(|topic| (topic.name.as_str(), topic.partitions)));
         }
+        // Of two numbers, the longer is the larger.
+        let rank = |index: usize| match order {
+            SizingOrder::Numbers => (self.subtopologies[index].id.len(), index),
+            SizingOrder::Text => (0, index),
+        };
         let mut is_done = vec![false; self.subtopologies.len()];
-        let mut due = BTreeSet::from_iter(0..is_done.len());
-        let mut index = 0;
-        while let Some(&next) = due.range(index..).next().or(due.first()) {
-            index = next;
-            due.remove(&index);
+        let mut due = BTreeSet::from_iter((0..is_done.len()).map(rank));
+        let mut visited = (0, 0);
+        while let Some(&next) = due.range(visited..).next().or(due.first()) {
+            visited = next;
+            due.remove(&next);
+            let (_, index) = next;
             let writer = &self.subtopologies[index];
             let Some(count) = writer.inputs().filter_map(|name| counts.get(name)).max().copied() else {
                 continue;
@@ -241,7 +254,7 @@ impl Topology {
             is_done[index] = true;
             for sink in &writer.repartition_sinks {
                 counts.entry(sink).or_insert(count);
-                due.extend(self.reader_of(sink).filter(|reader| !is_done[*reader]));
+                due.extend(self.reader_of(sink).filter(|reader| !is_done[*reader]).map(rank));
             }
         }
         counts

@@ -97,6 +97,28 @@ fn a_join_by_foreign_key_gets_the_counts_that_kafka_gives_it() {
 }
 
 #[test]
+fn the_tenth_subtopology_is_sized_after_the_ninth_unless_its_topic_is_older() {
+    let chain = vec![
+        between("9", &["t"], &[], &["first"]),
+        between("10", &["narrow"], &["first"], &["second"]),
+        between("11", &[], &["second"], &[]),
+    ];
+    let mut app = App::new(3, chain);
+    app.story.topic("narrow", 1);
+    app.story.topic("first", 3);
+    let layout = |app: &App| Layout::of(&app.topology, &app.story.image);
+    assert_eq!(layout(&app).partitions(&topic_spec("second", 0)), 3);
+    // The counts are in the order of the ids as text.
+    app.story.topic("second", 1);
+    assert_eq!(layout(&app).task_counts(), [3, 1, 3]);
+    app.story.topic("second", 2);
+    let reason = layout(&app).not_ready().expect("no order gives 2").to_string();
+    assert!(reason.contains("needs 3 partitions, and has 2"), "{reason}");
+    app.story.topic("second", 3);
+    assert_eq!(layout(&app).task_counts(), [3, 3, 3]);
+}
+
+#[test]
 fn joined_topics_must_have_equal_counts() {
     let joined = subtopology("0", &["t", "u"], |one| {
         one.copartition_groups.push(together(&[0, 1], &[]))
