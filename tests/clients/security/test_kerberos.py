@@ -16,7 +16,7 @@ from kafka_judge import users_in_kafka
 from kafka_tools import needs_java
 from logins import AUTHORIZER
 from needs import need
-from realm import NAME, NO_LAYER, SERVICE, SHA2, Refused, Ticket, authenticate, log_in, shake_hands
+from realm import NAME, NO_LAYER, SERVICE, SHA1, SHA2, Refused, Ticket, authenticate, log_in, shake_hands
 from timing import wait
 
 SASL_PLUGIN = f"/usr/lib/{platform.machine()}-linux-gnu/sasl2/libgssapiv2.so"
@@ -184,6 +184,28 @@ def test_a_new_keytab_needs_no_restart(make_broker, realm, tmp_path):
     assert refusal(broker, Ticket(cache, service)).endswith("the broker cannot check this login; its log says why")
     shutil.copy(realm.keytab(service), keytab)
     assert_logs_in(broker, Ticket(cache, service))
+
+
+def test_a_key_counts_under_any_version_but_only_for_its_principal(make_broker, realm, tmp_path):
+    service, neighbour, keytab = "kafka/guessed", "HTTP/guessed", tmp_path / "guessed.keytab"
+    passwords = {neighbour: "of the neighbour", service: "of the broker"}
+    for principal, password in passwords.items():
+        realm.admin("addprinc", "-pw", password, "-kvno", 3, "-e", f"{SHA1}:normal", principal)
+    entries = "".join(f"addent -password -p {principal}@{NAME} -k 1 -e {SHA1}\n{password}\n" for principal, password in passwords.items())
+    subprocess.run(["ktutil"], input=f"{entries}wkt {keytab}\n", text=True, check=True, capture_output=True)
+    broker = start(make_broker, realm, {"sasl.kerberos.keytab": keytab, "sasl.kerberos.principal": f"{service}@{NAME}"})
+    cache = realm.kinit("alice")
+    used = Ticket(cache, service)
+    assert_logs_in(broker, used)
+    assert "replay" in refusal(broker, used)
+    assert "not for this broker" in refusal(broker, Ticket(cache, neighbour))
+    # A ticket names its service in the clear, so the neighbour's key must not be among those that are tried.
+    realm.admin("addprinc", "-pw", "of a third", "-kvno", 3, "-e", f"{SHA1}:normal", third := "other/guessed")
+    subprocess.run(["ktutil"], input=f"addent -password -p {third}@{NAME} -k 3 -e {SHA1}\nof a third\nwkt {keytab}\n", text=True, check=True, capture_output=True)
+    renamed = Ticket(cache, third)
+    assert renamed.first.count(b"other") == 1
+    renamed.first = renamed.first.replace(b"other", b"kafka")
+    assert "no key in the broker's keytab decrypts" in refusal(broker, renamed)
 
 
 def test_a_broker_that_could_not_check_tickets_does_not_start(make_broker, realm, tmp_path):

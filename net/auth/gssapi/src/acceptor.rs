@@ -1,6 +1,7 @@
 //! The broker's side of a login. It never talks to the KDC.
 
 use std::{
+    ffi::{CStr, CString},
     os::unix::ffi::OsStrExt,
     path::{Path, PathBuf},
     time::Duration,
@@ -58,12 +59,22 @@ impl Acceptor {
         realm.filter(|realm| !realm.is_empty()).ok_or(GssError::NoRealm)
     }
 
-    fn credentials(&self, library: &Library) -> Result<Credentials, GssError> {
+    fn places(&self, keytab: CString) -> Result<[(&'static CStr, CString); 2], GssError> {
         let replay_cache = [b"file2:", self.replay_cache.as_os_str().as_bytes()].concat();
-        let places = [
-            (c"keytab", c_string(self.keytab.checked_name()?)?),
-            (c"rcache", c_string(replay_cache)?),
-        ];
+        Ok([(c"keytab", keytab), (c"rcache", c_string(replay_cache)?)])
+    }
+
+    /// For tickets of a version that the keytab lacks. Keytabs for Active Directory are often made from a password, with
+    /// a guessed version, and Java accepts those.
+    fn credentials_of_any_version(&self, library: &Library) -> Result<Credentials, GssError> {
+        let principal = c_string(self.keytab.principal.as_str())?;
+        let keytab = c_string(self.keytab.checked_name()?)?;
+        let acquire = |own_keys: &CStr| Ok(library.credentials(None, Usage::Accept, &self.places(own_keys.into())?)?);
+        (library.with_keys_of(&principal, &keytab, acquire)).unwrap_or_else(|| Err(self.keytab.lacks_key()))
+    }
+
+    fn credentials(&self, library: &Library) -> Result<Credentials, GssError> {
+        let places = self.places(c_string(self.keytab.checked_name()?)?)?;
         let name = library.name(&self.keytab.principal, &PRINCIPAL)?;
         match library.credentials(Some(&name), Usage::Accept, &places) {
             Err(failure) if failure.lacks_credentials => Err(self.keytab.lacks_key()),
@@ -78,7 +89,12 @@ impl Acceptor {
     pub fn begin(&self, message: &[u8]) -> Result<(Acceptance, Vec<u8>), GssError> {
         messages::check_first(message)?;
         let library = Library::get()?;
-        let accepted = library.accept(&self.credentials(library)?, message);
+        let accepted = match library.accept(&self.credentials(library)?, message) {
+            Err(failure) if failure.code == code::BAD_KEY_VERSION => {
+                library.accept(&self.credentials_of_any_version(library)?, message)
+            }
+            accepted => accepted,
+        };
         let Accepted {
             mut context,
             client,

@@ -5,8 +5,10 @@
 //! that for a default. It keeps none of them but those to statics. Whatever it allocates has an
 //! owner here, which releases it once.
 
+mod keys;
+
 use std::{
-    ffi::{CStr, CString, c_char, c_int, c_void},
+    ffi::{CStr, CString, c_char, c_int, c_uint, c_void},
     mem,
     ptr::{NonNull, null, null_mut},
     slice,
@@ -14,6 +16,7 @@ use std::{
     time::Duration,
 };
 
+use self::keys::KeytabEntry;
 use crate::{
     error::{CallFailure, GssError},
     messages::KERBEROS_OID,
@@ -147,6 +150,16 @@ functions! {
     krb5_free_default_realm(Handle, *mut c_char);
     krb5_cc_resolve(Handle, *const c_char, *mut Handle) -> i32;
     krb5_cc_destroy(Handle, Handle) -> i32;
+    krb5_parse_name(Handle, *const c_char, *mut Handle) -> i32;
+    krb5_principal_compare(Handle, Handle, Handle) -> c_uint;
+    krb5_free_principal(Handle, Handle);
+    krb5_kt_resolve(Handle, *const c_char, *mut Handle) -> i32;
+    krb5_kt_close(Handle, Handle) -> i32;
+    krb5_kt_start_seq_get(Handle, Handle, *mut Handle) -> i32;
+    krb5_kt_next_entry(Handle, Handle, *mut KeytabEntry, *mut Handle) -> i32;
+    krb5_kt_end_seq_get(Handle, Handle, *mut Handle) -> i32;
+    krb5_kt_add_entry(Handle, Handle, *mut KeytabEntry) -> i32;
+    krb5_free_keytab_entry_contents(Handle, *mut KeytabEntry) -> i32;
 }
 
 /// The result of `dlopen` or `dlsym`, or the loader's error.
