@@ -206,6 +206,16 @@ fn a_type_without_a_namespace_is_not_taken_for_its_namesake() {
     let id = registry.register("s", &body("AVRO", named("n.R", fields)));
     let value: Value = serde_json::from_str(&decoded(&mut registry, &id, b"zz")).expect("JSON");
     assert_eq!([&value["a"], &value["b"]], [&value["d"], &value["c"]]);
+
+    let with_second = |second: &str| {
+        let fields = [
+            field("a", fixed(".X", 1)),
+            field("b", second),
+            field("c", fixed("X", 0)),
+        ];
+        named("n.R", json!(fields)).to_string()
+    };
+    assert!(!finds("", &with_second("X"), &with_second("n.X")));
 }
 
 #[test]

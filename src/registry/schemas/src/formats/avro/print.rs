@@ -134,6 +134,9 @@ impl<'a> Printer<'a> {
             return self.print_definition(index, namespace);
         }
         let name = self.schema.name(index);
+        if self.layout == Layout::Flat {
+            return Ok(Json::String(name.to_string()));
+        }
         // Without the dot, the name would be read as that of its namesake in this namespace.
         let is_hidden = name.namespace.is_empty() && !namespace.is_empty() && {
             let namesake = self
