@@ -11,8 +11,6 @@ pub const STEPS_MAX: usize = 4_000_000;
 pub(crate) const FULL_NAME_BYTES_MAX: usize = 1024;
 /// Words and signs of a `.proto` file. The parser takes about 150 bytes for each.
 pub(crate) const PROTOBUF_TOKENS_MAX: usize = 110_000;
-/// Schemas within a JSON Schema and its references. Each takes about 500 bytes.
-pub(crate) const SUBSCHEMAS_MAX: usize = 50_000;
 /// Levels to which a comparison of JSON Schemas descends, also through `$ref`.
 pub(crate) const COMPARISON_DEPTH_MAX: usize = 256;
 /// Bytes of a subject's name. The name is often that of a topic and a record type together.

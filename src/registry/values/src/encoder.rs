@@ -158,7 +158,7 @@ impl Encoder {
             }
             Writer::Json(validator) => {
                 payload = value.to_string().into_bytes();
-                validator.check(&serde_json::from_slice(json).map_err(syntax)?)
+                validator.check(&value, json.len())
             }
         };
         written.map_err(|misfit| EncodeError::Misfit {

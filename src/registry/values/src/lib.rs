@@ -9,7 +9,7 @@
 //! therefore measured against [`limits`] before it is parsed. No address in a schema or record is
 //! followed.
 //!
-//! The schema registry reads schemas with [`avro`] and [`ordered_json`], too.
+//! The schema registry reads schemas with [`avro`], [`json_schema`] and [`ordered_json`], too.
 
 pub mod avro;
 mod cache;
@@ -18,7 +18,7 @@ mod encoder;
 mod error;
 mod frame;
 mod json;
-mod json_schema;
+pub mod json_schema;
 pub mod limits;
 mod misfit;
 pub mod ordered_json;

@@ -50,6 +50,9 @@ pub enum Problem {
     /// A keyword of a JSON Schema does not hold.
     #[error("must be corrected: {reason}")]
     Invalid { reason: String },
+    /// A keyword of a JSON Schema cannot be checked.
+    #[error("cannot be checked: {reason}; simplify the schema")]
+    Undecided { reason: String },
     #[error("nests deeper than {VALUE_DEPTH_MAX} levels")]
     TooDeep,
     #[error("takes too much work to encode: give all its fields, and name the types in its unions")]
@@ -93,7 +96,7 @@ impl Misfit {
     }
 }
 
-fn shown(text: &str) -> String {
+pub(crate) fn shown(text: &str) -> String {
     match text.len() > SHOWN_BYTES_MAX {
         true => format!("{}…", &text[..text.floor_char_boundary(SHOWN_BYTES_MAX)]),
         false => text.to_owned(),

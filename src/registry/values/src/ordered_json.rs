@@ -5,7 +5,7 @@
 use std::fmt::{self, Display, Write};
 
 use indexmap::IndexMap;
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use crate::error::ParseError;
 
@@ -203,6 +203,53 @@ pub fn string_len(text: &str) -> Option<usize> {
         is_end
     };
     text.bytes().skip(1).position(is_end).map(|position| position + 2)
+}
+
+/// The line on which a part of a valid text begins. `path` has the names and indexes that lead to it.
+#[must_use]
+pub fn line_of(text: &str, path: &[String]) -> usize {
+    let without_comments = scan(text).without_comments;
+    let stopped = StopAt(path).deserialize(&mut serde_json::Deserializer::from_str(&without_comments));
+    stopped.map_or_else(|error| error.line().max(1), |()| 1)
+}
+
+/// Fails at the end of a path, because only an error tells the parser's position.
+struct StopAt<'a>(&'a [String]);
+
+impl<'de> DeserializeSeed<'de> for StopAt<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        if self.0.is_empty() {
+            return Err(D::Error::custom("it is here"));
+        }
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for StopAt<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list or an object")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut access: A) -> Result<(), A::Error> {
+        for _ in 0..self.0[0].parse().unwrap_or(0) {
+            access.next_element::<IgnoredAny>()?;
+        }
+        access.next_element_seed(StopAt(&self.0[1..])).map(|_| ())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut access: A) -> Result<(), A::Error> {
+        while let Some(name) = access.next_key::<String>()? {
+            if name == self.0[0] {
+                return access.next_value_seed(StopAt(&self.0[1..]));
+            }
+            access.next_value::<IgnoredAny>()?;
+        }
+        Ok(())
+    }
 }
 
 /// What becomes of an object that has a name twice.

@@ -182,7 +182,7 @@ impl Parsed {
     ) -> Result<Vec<Incompatibility>, FormatError> {
         let breaks = match (self, writer) {
             (Self::Avro(reader), Self::Avro(writer)) => avro::compare(reader, writer, budget)?,
-            (Self::Json(reader), Self::Json(writer)) => json_schema::compare(&reader.graph, &writer.graph, budget)?,
+            (Self::Json(reader), Self::Json(writer)) => json_schema::compare(reader, writer, budget)?,
             (Self::Protobuf(reader), Self::Protobuf(writer)) => protobuf::compare(reader, writer, budget)?,
             _ => {
                 let written = writer.format();

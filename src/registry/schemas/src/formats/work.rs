@@ -3,6 +3,7 @@
 use std::fmt::{self, Display};
 
 pub(crate) use millrace_values::avro::Strictness;
+use millrace_values::json_schema::{OutOfSteps, Steps};
 
 use super::error::{FormatError, shortened};
 use crate::limits::STEPS_MAX;
@@ -20,28 +21,39 @@ pub(crate) struct Referenced<'a> {
 
 /// The steps that are left to one request.
 pub(crate) struct Budget {
-    steps_left: usize,
+    steps: Steps,
 }
 
 impl Budget {
     pub(crate) fn new() -> Self {
-        Self { steps_left: STEPS_MAX }
+        Self {
+            steps: Steps::new(STEPS_MAX),
+        }
     }
 
     /// For work that delays other lookups: a few milliseconds.
     pub(crate) fn small() -> Self {
         Self {
-            steps_left: STEPS_MAX / 400,
+            steps: Steps::new(STEPS_MAX / 400),
         }
     }
 
     pub(crate) fn spent(&self) -> usize {
-        STEPS_MAX - self.steps_left
+        STEPS_MAX - self.steps.left()
     }
 
     pub(crate) fn spend(&mut self, steps: usize) -> Result<(), FormatError> {
-        self.steps_left = self.steps_left.checked_sub(steps).ok_or(FormatError::TooSlow)?;
-        Ok(())
+        Ok(self.steps.spend(steps)?)
+    }
+
+    pub(crate) fn steps(&mut self) -> &mut Steps {
+        &mut self.steps
+    }
+}
+
+impl From<OutOfSteps> for FormatError {
+    fn from(_: OutOfSteps) -> Self {
+        Self::TooSlow
     }
 }
 

@@ -46,6 +46,18 @@ fn an_invalid_schema_is_refused_with_its_cause() {
         (body("PROTOBUF", "edition = \"2023\"; message M {}"), "edition"),
         (body("JSON", json!({ "type": "thing" })), "thing"),
         (
+            body("JSON", json!({ "pattern": "(a" })),
+            "`(a` is not a regular expression",
+        ),
+        (
+            body("JSON", json!({ "if": true, "then": { "$ref": "#" } })),
+            "back to itself",
+        ),
+        (
+            body("JSON", json!({ "contains": { "minLength": -1 } })),
+            "at line 1, in `minLength`",
+        ),
+        (
             body("JSON", json!({ "$ref": "http://127.0.0.1:9/schema.json" })),
             "127.0.0.1:9",
         ),

@@ -1,196 +1,180 @@
-//! Compares the keywords that contain no schema. Each function returns why the reader may refuse a
-//! value of the writer, or `None`.
+//! Compares the keywords that contain no schema.
 
-use std::{
-    cmp::Ordering,
-    collections::{BTreeMap, BTreeSet},
+use std::fmt::Display;
+
+use millrace_values::json_schema::{
+    Number,
+    node::{Assertions, Count, Label, NumberBound, SchemaNode, Types},
 };
 
 use super::{
     case::Case,
-    node::{Count, Graph, NumberBound, SchemaNode, Types},
+    compare::{Proof, Unproved},
 };
 
-/// Doubles do not divide exactly: 0.3 / 0.1 is below 3.
-const QUOTIENT_TOLERANCE: f64 = 1e-9;
+/// Bytes of keywords that one step compares.
+const BYTES_PER_STEP: usize = 16;
 
-/// Why the reader may refuse a value, and what its author can do.
-pub(super) struct KeywordMismatch {
-    pub(super) cause: String,
-    pub(super) advice: &'static str,
-}
-
-fn mismatch(cause: impl Into<String>, advice: &'static str) -> KeywordMismatch {
-    let cause = cause.into();
-    KeywordMismatch { cause, advice }
-}
-
-pub(super) fn compare(graph: &Graph, reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
-    let applies = |types| writer.types.overlaps(types);
-    compare_types(reader, writer)
-        .or_else(|| compare_values(reader, writer))
-        .or_else(|| applies(Types::NUMBER).then(|| compare_numbers(reader, writer))?)
-        .or_else(|| applies(Types::STRING).then(|| compare_strings(reader, writer))?)
-        .or_else(|| applies(Types::ARRAY).then(|| compare_arrays(reader, writer))?)
-        .or_else(|| applies(Types::OBJECT).then(|| compare_objects(graph, reader, writer))?)
+pub(super) fn compare(reader: &Assertions, writer: &Case<'_>) -> Proof {
+    compare_types(reader, writer)?;
+    if writer.types.overlaps(Types::NUMBER) {
+        compare_numbers(reader, writer)?;
+    }
+    if writer.types.overlaps(Types::STRING) {
+        compare_strings(reader, writer)?;
+    }
+    if writer.types.overlaps(Types::ARRAY) {
+        compare_arrays(reader, writer)?;
+    }
+    if writer.types.overlaps(Types::OBJECT) {
+        compare_objects(reader, writer)?;
+    }
+    compare_labels(reader, writer)?;
+    compare_values(reader, writer)
 }
 
 /// The steps that [`compare`] may take.
 pub(super) fn steps(reader: &SchemaNode, writer: &Case<'_>) -> usize {
-    let dependencies: usize = reader.dependent_required.values().map(|names| 1 + names.len()).sum();
-    let values = writer.nodes().filter_map(|node| node.values.as_ref());
-    let value_count: usize = values.map(BTreeMap::len).sum();
-    writer.size() * (2 + reader.required.len() + dependencies) + value_count
+    let written_bytes: usize = writer.nodes().map(|(_, node)| node.asserted_bytes).sum();
+    let of_each = 2 + reader.asserts.required.len() + reader.asserted_bytes / BYTES_PER_STEP;
+    writer.size() * of_each + written_bytes / BYTES_PER_STEP
 }
 
-fn compare_types(reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
-    let refused = writer.types.without(reader.types());
+fn compare_types(reader: &Assertions, writer: &Case<'_>) -> Proof {
+    let refused = writer.types.without(reader.types);
     if refused == Types::NONE {
-        return None;
+        return Ok(());
     }
-    Some(match (reader.types(), writer.types) {
-        (Types::NONE, _) => mismatch(
+    let allowed = reader.types.describe();
+    Err(match (reader.types, writer.types) {
+        (Types::NONE, _) => Unproved::because(
             "the writer allows it, but the reader does not",
             "keep it in the reader, or leave the reader open",
         ),
-        (allowed, Types::ALL) => mismatch(
-            format!(
-                "the writer allows any value, but the reader only {}",
-                allowed.describe()
-            ),
+        (_, Types::ALL) => Unproved::because(
+            format_args!("the writer allows any value, but the reader only {allowed}"),
             "an object can gain a property only if the writer has `\"additionalProperties\": false`",
         ),
-        (allowed, _) => mismatch(
-            format!(
-                "the writer allows {}, but the reader only {}",
-                refused.describe(),
-                allowed.describe()
+        _ => Unproved::because(
+            format_args!(
+                "the writer allows {}, but the reader only {allowed}",
+                refused.describe()
             ),
             "allow both types",
         ),
     })
 }
 
-fn compare_values(reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
-    let allowed = reader.values.as_ref()?;
-    let mut reason = mismatch(
-        "the reader lists the allowed values, but the writer does not",
-        "remove `enum` or `const`",
-    );
-    for written in writer.nodes().filter_map(|node| node.values.as_ref()) {
-        let is_possible = |value_type: &Types| writer.types.overlaps(*value_type);
-        let contradicts_type = !written.values().any(is_possible);
-        let mut possible = (written.iter()).filter(|(_, value_type)| contradicts_type || is_possible(value_type));
-        let (missing, _) = possible.find(|(value, _)| !allowed.contains_key(*value))?;
-        reason = mismatch(
-            format!("the writer allows the value {missing}, but the reader does not"),
-            "add it to `enum`",
-        );
+fn compare_values(reader: &Assertions, writer: &Case<'_>) -> Proof {
+    let Some(allowed) = &reader.values else { return Ok(()) };
+    let mut cause = "the reader lists the allowed values, but the writer does not".to_owned();
+    for written in writer.assertions().filter_map(|asserts| asserts.values.as_ref()) {
+        let Some(missing) = written.iter().find(|value| !allowed.contains(*value)) else {
+            return Ok(());
+        };
+        cause = format!("the writer allows the value {missing}, but the reader does not");
     }
-    Some(reason)
+    Err(Unproved::because(cause, "widen or remove `enum` or `const`"))
 }
 
-fn compare_numbers(reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
-    for bound in &reader.minimums {
-        let mut written = writer.nodes().flat_map(|node| &node.minimums);
-        if !written.any(|written| implies(written, bound, Ordering::Greater)) {
-            return Some(stricter("minimum", bound.value));
+/// A label that validators need not check does not stand in for one that they do.
+fn compare_labels(reader: &Assertions, writer: &Case<'_>) -> Proof {
+    for read in reader.labels.iter().filter(|label| label.types.overlaps(writer.types)) {
+        let Label { keyword, name, .. } = read;
+        let written = writer.assertions().flat_map(|asserts| &asserts.labels);
+        let alike = written.filter(|written| written.keyword == *keyword && written.name == *name);
+        match alike.map(|written| written.is_asserted).max() {
+            Some(is_asserted) if is_asserted || !read.is_asserted => {}
+            Some(_) => {
+                let cause = format_args!("only the reader's draft checks the `{keyword}` {name}");
+                return Err(Unproved::because(cause, "keep the writer's `$schema`"));
+            }
+            None => {
+                let cause = format_args!("only the reader has the `{keyword}` {name}");
+                return Err(Unproved::because(cause, "keep the writer's, or none"));
+            }
         }
     }
-    for bound in &reader.maximums {
-        let mut written = writer.nodes().flat_map(|node| &node.maximums);
-        if !written.any(|written| implies(written, bound, Ordering::Less)) {
-            return Some(stricter("maximum", bound.value));
+    Ok(())
+}
+
+fn compare_numbers(reader: &Assertions, writer: &Case<'_>) -> Proof {
+    for read in &reader.bounds {
+        let implies = |written: &NumberBound| {
+            let is_same_edge = written.value == read.value && written.is_exclusive;
+            written.inward == read.inward && (read.allows(&written.value) || is_same_edge)
+        };
+        if !writer.assertions().flat_map(|asserts| &asserts.bounds).any(implies) {
+            return Err(stricter(read.keyword(), &read.value));
         }
     }
-    let divisor = reader.multiple_of?;
-    let is_multiple = |written: f64| {
-        let quotient = written / divisor;
-        quotient > 0.5 && (quotient - quotient.round()).abs() < QUOTIENT_TOLERANCE
+    let Some(divisor) = &reader.multiple_of else {
+        return Ok(());
     };
-    let of_integers = (!writer.types.overlaps(Types::FRACTION)).then_some(1.0);
-    let mut written = writer.nodes().filter_map(|node| node.multiple_of).chain(of_integers);
-    (!written.any(is_multiple)).then(|| stricter("multipleOf", divisor))
+    let of_integers = (!writer.types.overlaps(Types::FRACTION)).then(|| Number::parse("1"));
+    let written = writer.assertions().filter_map(|asserts| asserts.multiple_of.as_ref());
+    if written
+        .chain(&of_integers)
+        .any(|written| written.is_multiple_of(divisor) == Some(true))
+    {
+        return Ok(());
+    }
+    Err(stricter("multipleOf", divisor))
 }
 
-/// `inward` is the order of a stricter bound to a looser one.
-fn implies(written: &NumberBound, read: &NumberBound, inward: Ordering) -> bool {
-    let order = match (written.integer, read.integer) {
-        (Some(written), Some(read)) => written.cmp(&read),
-        _ => written.value.partial_cmp(&read.value).unwrap_or(Ordering::Equal),
-    };
-    order == inward || order == Ordering::Equal && (written.is_exclusive || !read.is_exclusive)
+/// Whether a minimum and a maximum leave nothing between them.
+pub(super) fn has_no_number(case: &Case<'_>) -> bool {
+    let bounds = || case.assertions().flat_map(|asserts| &asserts.bounds);
+    bounds().any(|one| bounds().any(|other| one.inward != other.inward && !one.allows(&other.value)))
 }
 
-fn compare_strings(reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
-    compare_counts(reader, writer, "Length", |node| node.length).or_else(|| {
-        let pattern = reader.pattern.as_ref()?;
-        let is_written = writer.nodes().any(|node| node.pattern.as_ref() == Some(pattern));
-        (!is_written).then(|| {
-            mismatch(
-                format!("only the reader has the pattern `{pattern}`"),
+fn compare_strings(reader: &Assertions, writer: &Case<'_>) -> Proof {
+    compare_counts(reader, writer, "Length", |asserts| asserts.length)?;
+    match &reader.pattern {
+        Some(pattern) if !writer.assertions().any(|asserts| asserts.pattern == reader.pattern) => {
+            Err(Unproved::because(
+                format_args!("only the reader has the pattern `{}`", pattern.text()),
                 "keep the writer's, or none",
-            )
-        })
-    })
-}
-
-fn compare_arrays(reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
-    if reader.has_unique_items && !writer.nodes().any(|node| node.has_unique_items) {
-        return Some(mismatch("only the reader has `uniqueItems`", "remove it"));
+            ))
+        }
+        _ => Ok(()),
     }
-    compare_counts(reader, writer, "Items", |node| node.item_count)
 }
 
-fn compare_objects(graph: &Graph, reader: &SchemaNode, writer: &Case<'_>) -> Option<KeywordMismatch> {
-    let is_always_written = |name: &String| writer.nodes().any(|node| node.required.contains(name));
-    let has_default = |name: &String| (reader.properties.get(name)).is_some_and(|id| graph.nodes[*id].has_default);
-    if let Some(name) = (reader.required.iter()).find(|name| !is_always_written(name) && !has_default(name)) {
-        return Some(mismatch(
-            format!("the reader requires the property `{name}`, but the writer does not"),
-            "make it optional, or give it a default",
+fn compare_arrays(reader: &Assertions, writer: &Case<'_>) -> Proof {
+    if reader.has_unique_items && !writer.assertions().any(|asserts| asserts.has_unique_items) {
+        return Err(Unproved::because("only the reader has `uniqueItems`", "remove it"));
+    }
+    compare_counts(reader, writer, "Items", |asserts| asserts.item_count)
+}
+
+fn compare_objects(reader: &Assertions, writer: &Case<'_>) -> Proof {
+    let is_always_written = |name: &String| writer.assertions().any(|asserts| asserts.required.contains(name));
+    if let Some(name) = reader.required.iter().find(|name| !is_always_written(name)) {
+        return Err(Unproved::because(
+            format_args!("the reader requires the property `{name}`, but the writer does not"),
+            "take it out of `required`, also if it has a default",
         ));
     }
-    for (present, needed) in &reader.dependent_required {
-        let is_written_with = |name: &String| {
-            let mut lists = writer.nodes().filter_map(|node| node.dependent_required.get(present));
-            lists.any(|list: &BTreeSet<String>| list.contains(name))
-        };
-        if let Some(name) = needed
-            .iter()
-            .find(|name| !is_always_written(name) && !is_written_with(name))
-        {
-            return Some(mismatch(
-                format!("only the reader requires the property `{name}` beside `{present}`"),
-                "remove that dependency",
-            ));
-        }
-    }
-    compare_counts(reader, writer, "Properties", |node| node.property_count)
+    compare_counts(reader, writer, "Properties", |asserts| asserts.property_count)
 }
 
 /// `counted` is what follows `min` and `max` in the keywords.
-fn compare_counts(
-    reader: &SchemaNode,
-    writer: &Case<'_>,
-    counted: &str,
-    count_of: fn(&SchemaNode) -> Count,
-) -> Option<KeywordMismatch> {
-    let Count { min, max } = count_of(reader);
-    if min > writer.nodes().map(|node| count_of(node).min).max().unwrap_or(0) {
-        return Some(stricter(&format!("min{counted}"), min));
+fn compare_counts(reader: &Assertions, writer: &Case<'_>, counted: &str, count_of: fn(&Assertions) -> Count) -> Proof {
+    let read = count_of(reader);
+    let written = writer.count(count_of);
+    if read.min > written.min {
+        return Err(stricter(&format!("min{counted}"), read.min));
     }
-    let max = max?;
-    let is_implied = writer
-        .nodes()
-        .filter_map(|node| count_of(node).max)
-        .any(|written| written <= max);
-    (!is_implied).then(|| stricter(&format!("max{counted}"), max))
+    if read.max < written.max {
+        return Err(stricter(&format!("max{counted}"), read.max));
+    }
+    Ok(())
 }
 
-fn stricter(keyword: &str, value: impl std::fmt::Display) -> KeywordMismatch {
-    mismatch(
-        format!("the reader's `{keyword}` of {value} is stricter than the writer's"),
+fn stricter(keyword: &str, value: impl Display) -> Unproved {
+    Unproved::because(
+        format_args!("the reader's `{keyword}` of {value} is stricter than the writer's"),
         "loosen or remove it",
     )
 }
