@@ -45,7 +45,7 @@ fn avro_follows_schema_resolution() {
 }
 
 #[test]
-fn avro_keeps_a_logical_type_that_both_sides_have() {
+fn avro_keeps_the_meaning_of_a_logical_type() {
     let of = |kind: Value| record(json!([{ "name": "total", "type": kind }]));
     let logical = |kind: &str, name: &str| json!({ "type": kind, "logicalType": name });
     let decimal = |precision: u32| with(logical("bytes", "decimal"), "precision", json!(precision));
@@ -68,6 +68,21 @@ fn avro_keeps_a_logical_type_that_both_sides_have() {
     check(of(millis()), of(json!(["null", millis()])), None);
     check(of(json!("long")), of(millis()), None);
     check(of(millis()), of(json!("long")), None);
+    check(of(decimal(10)), of(decimal(12)), None);
+    check(of(scaled(2)), of(json!("bytes")), Some("plain bytes"));
+    check(of(json!("string")), of(scaled(2)), Some("plain string"));
+    check(of(json!("string")), of(logical("string", "uuid")), Some("`uuid`"));
+    check(of(scaled(2)), of(with(scaled(2), "scale", json!("4"))), Some("scale 4"));
+    check(
+        of(fixed(2)),
+        of(with(fixed(2), "precision", json!(19))),
+        Some("cannot hold"),
+    );
+    check(
+        of(millis()),
+        of(json!(["double", logical("long", "timestamp-nanos")])),
+        Some("timestamp-nanos"),
+    );
 }
 
 #[test]

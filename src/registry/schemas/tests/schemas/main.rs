@@ -2,6 +2,7 @@
 
 mod access;
 mod avro;
+mod avro_properties;
 mod changes;
 mod compatibility;
 mod decoding;

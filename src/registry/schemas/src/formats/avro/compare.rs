@@ -1,24 +1,15 @@
 //! Whether one schema can read the data of another, by "Schema Resolution" of Avro's specification.
-//! Namespaces do not count, as in Avro's Java library. Unlike there, logical types must match if both sides have one:
-//! otherwise the same bytes would be read as another amount or time.
+//! Namespaces do not count, as in Avro's Java library. Unlike there, [logical types](super::logical) do.
 
-use std::{
-    collections::{HashSet, VecDeque},
-    fmt::{self, Display},
-};
+use std::collections::{HashSet, VecDeque};
 
 use indexmap::IndexMap;
-use millrace_values::{
-    avro::types::{Body, Field, Schema, Type},
-    ordered_json::{Json, Members},
-};
+use millrace_values::avro::types::{Body, Field, Schema, Type};
 
-use crate::{
-    formats::{
-        error::FormatError,
-        work::{Breaks, Budget},
-    },
-    limits::NAME_BYTES_MAX,
+use super::logical::Meaning;
+use crate::formats::{
+    error::FormatError,
+    work::{Breaks, Budget},
 };
 
 pub(crate) fn compare(reader: &Schema, writer: &Schema, budget: &mut Budget) -> Result<Breaks, FormatError> {
@@ -80,12 +71,14 @@ impl<'a> Comparison<'a> {
                 }
             }
             (
-                Some(Type::Primitive { properties: read, .. }),
+                Some(Type::Primitive { name, properties }),
                 Type::Primitive {
-                    properties: written, ..
+                    name: written_name,
+                    properties: written_properties,
                 },
             ) => {
-                self.compare_logical_types(read, written, place)?;
+                let written = Meaning::of_primitive(written_name, written_properties);
+                self.compare_meanings(Meaning::of_primitive(name, properties), written, place)?;
             }
             (Some(_), _) => {}
             (None, _) => {
@@ -105,10 +98,8 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
-    fn compare_logical_types(&mut self, read: &Members, written: &Members, place: &str) -> Result<(), FormatError> {
-        if let (Some(read), Some(written)) = (LogicalType::of(read), LogicalType::of(written))
-            && read != written
-        {
+    fn compare_meanings(&mut self, read: Meaning<'_>, written: Meaning<'_>, place: &str) -> Result<(), FormatError> {
+        if !read.reads(written) {
             self.budget.spend(20)?;
             self.breaks.add(
                 format_args!("{place} is written as {written}, but read as {read}"),
@@ -118,11 +109,15 @@ impl<'a> Comparison<'a> {
         Ok(())
     }
 
+    /// A reader prefers such a branch of a union to an earlier one that needs a promotion or an alias.
     fn has_same_name(&self, read: &Type, written: &Type) -> bool {
-        let (&Type::Named(reader), &Type::Named(writer)) = (read, written) else {
-            return false;
-        };
-        self.reader.name(reader) == self.writer.name(writer) && self.resolves(read, written)
+        match (read, written) {
+            (Type::Primitive { name: read, .. }, Type::Primitive { name: written, .. }) => read == written,
+            (&Type::Named(reader), &Type::Named(writer)) => {
+                self.reader.name(reader) == self.writer.name(writer) && self.resolves(read, written)
+            }
+            _ => false,
+        }
     }
 
     /// Whether a reader would try to read `written` as `read`. Neither is a union.
@@ -167,9 +162,10 @@ impl<'a> Comparison<'a> {
                     "keep the size",
                 );
             }
-            (Body::Fixed { .. }, Body::Fixed { .. }) => {
+            (&Body::Fixed { size }, Body::Fixed { .. }) => {
                 let place = format!("the fixed type `{name}`");
-                self.compare_logical_types(&read.properties, &written.properties, &place)?;
+                let written = Meaning::of_fixed(size, &written.properties);
+                self.compare_meanings(Meaning::of_fixed(size, &read.properties), written, &place)?;
             }
             _ => {}
         }
@@ -198,39 +194,6 @@ impl<'a> Comparison<'a> {
             }
         }
         Ok(())
-    }
-}
-
-/// What the bytes of a primitive or fixed type mean.
-#[derive(PartialEq, Eq)]
-enum LogicalType<'a> {
-    /// By the specification, two decimals match only if both numbers do.
-    Decimal {
-        precision: u64,
-        scale: u64,
-    },
-    Other(&'a str),
-}
-
-impl<'a> LogicalType<'a> {
-    /// An invalid logical type is ignored, as the specification demands.
-    fn of(properties: &'a Members) -> Option<Self> {
-        match properties.get("logicalType")?.as_str()? {
-            "decimal" => Some(Self::Decimal {
-                precision: properties.get("precision")?.as_number()?,
-                scale: properties.get("scale").map_or(Some(0), Json::as_number)?,
-            }),
-            name => (name.len() <= NAME_BYTES_MAX).then_some(Self::Other(name)),
-        }
-    }
-}
-
-impl Display for LogicalType<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Decimal { precision, scale } => write!(f, "a decimal with precision {precision} and scale {scale}"),
-            Self::Other(name) => write!(f, "`{name}`"),
-        }
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod compare;
 mod defaults;
+mod logical;
 mod normalize;
 mod print;
 

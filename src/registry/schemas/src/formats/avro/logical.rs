@@ -1,0 +1,108 @@
+//! Whether a value keeps its meaning under another logical type. Avro's own resolution ignores them,
+//! and would read the same bytes as another amount or time.
+
+use std::fmt::{self, Display};
+
+use millrace_values::ordered_json::{Json, Members};
+
+use crate::limits::NAME_BYTES_MAX;
+
+/// A primitive or fixed type, with what its bytes mean.
+#[derive(Clone, Copy)]
+pub(super) struct Meaning<'a> {
+    /// A primitive's name, or `fixed`.
+    base: &'static str,
+    logical: Option<LogicalType<'a>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LogicalType<'a> {
+    Decimal {
+        precision: u32,
+        scale: u32,
+        /// Whether a fixed type has room for the digits. Some libraries ignore a decimal that does not fit.
+        fits: bool,
+    },
+    Other(&'a str),
+}
+
+impl<'a> Meaning<'a> {
+    pub(super) fn of_primitive(name: &'static str, properties: &'a Members) -> Self {
+        Self {
+            base: name,
+            logical: LogicalType::of(properties, u32::MAX),
+        }
+    }
+
+    pub(super) fn of_fixed(size: u32, properties: &'a Members) -> Self {
+        let bits_without_sign = f64::from(size) * 8.0 - 1.0;
+        Self {
+            base: "fixed",
+            logical: LogicalType::of(properties, (bits_without_sign * std::f64::consts::LOG10_2) as u32),
+        }
+    }
+
+    /// Whether a reader of this type gets each value as `written` has meant it. A plain number may gain
+    /// a unit, and lose it.
+    pub(super) fn reads(self, written: Self) -> bool {
+        use LogicalType::{Decimal, Other};
+        match (self.logical, written.logical) {
+            (
+                Some(Decimal { precision, scale, fits }),
+                Some(Decimal {
+                    precision: written_precision,
+                    scale: written_scale,
+                    fits: written_fits,
+                }),
+            ) if self.base == written.base => {
+                precision >= written_precision && scale == written_scale && fits == written_fits
+            }
+            (Some(read), Some(other)) => read == other && self.is_encoded() == written.is_encoded(),
+            // Not every old number is a time of day, and not every old text a UUID.
+            (Some(Other("time-millis" | "time-micros" | "uuid")), None) => false,
+            _ => !self.is_encoded() && !written.is_encoded(),
+        }
+    }
+
+    /// Whether the bytes encode a value of another kind.
+    fn is_encoded(self) -> bool {
+        let is_known = matches!(
+            self.logical,
+            Some(LogicalType::Decimal { .. } | LogicalType::Other("big-decimal" | "duration" | "uuid"))
+        );
+        is_known && matches!(self.base, "bytes" | "fixed")
+    }
+}
+
+impl<'a> LogicalType<'a> {
+    /// An invalid decimal is ignored, as the specification demands.
+    fn of(properties: &'a Members, digits_max: u32) -> Option<Self> {
+        let number = |name: &str| match properties.get(name)? {
+            // Some tools put their numbers in quotes.
+            Json::Number(digits) | Json::String(digits) => digits.parse::<u32>().ok(),
+            _ => None,
+        };
+        match properties.get("logicalType")?.as_str()? {
+            "decimal" => {
+                let scale = number("scale").unwrap_or(0);
+                let precision = number("precision").filter(|precision| *precision >= scale.max(1))?;
+                let fits = precision <= digits_max;
+                Some(Self::Decimal { precision, scale, fits })
+            }
+            name => (name.len() <= NAME_BYTES_MAX).then_some(Self::Other(name)),
+        }
+    }
+}
+
+impl Display for Meaning<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.logical {
+            None => write!(f, "plain {}", self.base),
+            Some(LogicalType::Other(name)) => write!(f, "`{name}`"),
+            Some(LogicalType::Decimal { precision, scale, fits }) => {
+                let remark = if fits { "" } else { ", which its size cannot hold" };
+                write!(f, "a decimal with precision {precision} and scale {scale}{remark}")
+            }
+        }
+    }
+}
