@@ -248,6 +248,8 @@ fn a_keyword_counts_in_the_drafts_that_have_it() {
     );
     let pair = |kind: &str| json!({ "prefixItems": [{ "type": kind }] });
     check(pair("integer"), pair("number"), "missing `$schema`");
+    let dated_pair = with(pair("integer"), "format", json!("date"));
+    check(dated_pair, date, "missing `$schema`");
 }
 
 /// A tree whose nodes, by a dynamic reference, all have the constraints of its root.

@@ -46,6 +46,8 @@ const THEMES: [&[&str]; 6] = [
         "unevaluatedItems",
         "unevaluatedItems",
         "minItems",
+        "minContains",
+        "maxContains",
     ],
     &[
         "properties",
@@ -199,6 +201,12 @@ impl Generator {
             _ => self.pick(THEMES[self.theme]),
         };
         let inner = depth.saturating_sub(1);
+        // These keywords matter mostly beside another.
+        match keyword {
+            "minContains" | "maxContains" if schema.get("contains").is_none() => schema["contains"] = self.part(0),
+            "patternProperties" if self.rng.bool() => schema["additionalProperties"] = self.part(0),
+            _ => {}
+        }
         schema[keyword] = match keyword {
             "type" if self.rng.bool() => ["number", "string", "array", "array", "object", "object"][self.theme].into(),
             "type" => self.types(),
@@ -282,6 +290,9 @@ impl Generator {
             }
             Value::Object(properties) if keyword == "properties" => {
                 _ = properties.insert(self.pick(&NAMES).into(), self.part(0))
+            }
+            Value::Object(patterns) if keyword == "patternProperties" && self.rng.bool() => {
+                _ = patterns.insert(self.pick(&PATTERNS).into(), self.part(0))
             }
             Value::Number(count) if count.is_u64() && self.rng.bool() => {
                 *count = (count.as_u64().expect("a count") + 1).into()

@@ -3,7 +3,6 @@
 use std::{cmp::Ordering, collections::BTreeSet};
 
 use super::{
-    draft::Draft,
     node::{Assertions, Label, NumberBound, Types, spelling},
     number::Number,
 };
@@ -42,7 +41,7 @@ impl Assertions {
         keyword: &str,
         value: &Json,
         siblings: &Members,
-        draft: Draft,
+        checks_formats: bool,
     ) -> Result<(), Unexpected> {
         let is_true = |keyword: &str| siblings.get(keyword) == Some(&Json::Bool(true));
         match keyword {
@@ -67,7 +66,7 @@ impl Assertions {
                 let known = value.as_str().filter(|name| FORMATS.contains(name));
                 known
                     .into_iter()
-                    .for_each(|name| self.add_label("format", name, draft <= Draft::V7));
+                    .for_each(|name| self.add_label("format", name, checks_formats));
             }
             "contentEncoding" => self.add_label("contentEncoding", &content(value), false),
             "contentMediaType" => self.add_label("contentMediaType", &content(value), false),

@@ -153,6 +153,7 @@ struct Uncompiled<'a> {
     scope: ScopeId,
     keywords: &'a Members,
     draft: Draft,
+    is_draft_named: bool,
     /// Whether an invalid keyword is refused.
     is_strict: bool,
 }
@@ -196,6 +197,7 @@ impl<'a> Compiler<'a, '_> {
             scope,
             keywords,
             draft: resource.draft,
+            is_draft_named: resource.is_draft_named,
             is_strict: self.options.strictness == Strictness::New && resource.document == 0,
         });
         Ok(id)
@@ -260,8 +262,7 @@ impl<'a> Compiler<'a, '_> {
         };
         let is_sibling = keyword != "$ref" && schema.keywords.contains_key("$ref");
         let is_ignored = first_draft > schema.draft || is_sibling && schema.draft.ignores_siblings_of_references();
-        let is_draft_named = self.addresses.resources[schema.located.resource].is_draft_named;
-        self.graph.depends_on_default_draft |= is_ignored && !is_draft_named;
+        self.graph.depends_on_default_draft |= is_ignored && !schema.is_draft_named;
         !is_ignored
     }
 
@@ -327,7 +328,9 @@ impl<'a> Compiler<'a, '_> {
                 let bytes = value.to_string().len();
                 self.steps.spend(bytes / BYTES_PER_STEP)?;
                 node.asserted_bytes += bytes;
-                node.asserts.read(keyword, value, schema.keywords, schema.draft)?;
+                // This is the same for either default draft, so that graphs of both can be compared.
+                let checks_formats = schema.draft <= Draft::V7 || !schema.is_draft_named;
+                node.asserts.read(keyword, value, schema.keywords, checks_formats)?;
             }
         }
         Ok(())

@@ -10,7 +10,7 @@ use fancy_regex::{Error, Expr, ParseError, Regex, RegexBuilder};
 use super::steps::{OutOfSteps, Steps};
 
 /// The steps of compiling an automaton. Look-arounds and back-references split a pattern into several.
-const AUTOMATON_STEPS: usize = 1_000;
+const AUTOMATON_STEPS: usize = 2_000;
 /// The steps of matching a byte against a pattern that has many states, or backtracks.
 const SLOW_BYTE_STEPS: usize = 100;
 

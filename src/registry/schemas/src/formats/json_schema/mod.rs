@@ -21,7 +21,7 @@ use super::{
     work::{Breaks, Budget, Referenced, Strictness},
 };
 
-/// Compiling an automaton takes at least 1,000 steps, so the budget keeps all of them within 128 MiB.
+/// A request's budget pays for at most 2,000 automata. A pattern beyond these limits may match any name.
 const PATTERN_LIMITS: PatternLimits = PatternLimits {
     automaton_bytes_max: 32 << 10,
     backtracks_max: 1_000,
