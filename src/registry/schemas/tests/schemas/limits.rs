@@ -54,8 +54,8 @@ fn an_invalid_schema_is_refused_with_its_cause() {
             "back to itself",
         ),
         (
-            body("JSON", json!({ "contains": { "minLength": -1 } })),
-            "at line 1, in `minLength`",
+            body("JSON", "{ // a \"note\"\n\"allOf\": [{},\n{\"minLength\": -1}]\n}"),
+            "at line 3, in `minLength`",
         ),
         (
             body("JSON", json!({ "$ref": "http://127.0.0.1:9/schema.json" })),
