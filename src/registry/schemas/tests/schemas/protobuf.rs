@@ -136,6 +136,7 @@ fn a_refusal_names_the_line_of_the_file_that_was_sent() {
         ("option (p) = {\n  a: 1x }; }", "line 8, column 6: an option's value"),
         ("option (p) = { a: \"\\q\" }; }", "line 7, column 19: a string has"),
         ("option (p) = [1,", "line 7, column 17: an option's value ends"),
+        ("reserved “a”; }", "line 7, column 10: '“' can stand only"),
         ("\n# no\n}", "line 8, column 1: a comment"),
         ("optional bool a = 1;\n", "line 7, column 21: expected"),
     ] {

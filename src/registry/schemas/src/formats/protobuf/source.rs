@@ -124,16 +124,17 @@ fn explain(error: &protox_parse::ParseError, adapted: &Adapted, spelling: &Spell
         return spelling.refusal_at(spelling.text.trim_end().len(), error);
     };
     let offset = adapted.original_offset(span.start);
-    let is_in_string = adapted
-        .text
-        .get(span)
-        .is_some_and(|found| found.starts_with(['"', '\'']));
+    let found = adapted.text.get(span.start..).and_then(|rest| rest.chars().next());
     match error.to_string().as_str() {
         // protox-parse 0.10 has this message for an import too.
-        "invalid group name" if is_in_string => spelling.refusal_at(
+        "invalid group name" if matches!(found, Some('"' | '\'')) => spelling.refusal_at(
             offset,
             "an import needs a relative path without backslashes, `.` or `..`",
         ),
+        "invalid token" if let Some(found) = found => {
+            let reason = format!("{found:?} can stand only in a string or a comment; remove it, or write it in ASCII");
+            spelling.refusal_at(offset, reason)
+        }
         message => spelling.refusal_at(offset, message),
     }
 }
