@@ -157,7 +157,8 @@ impl Proposal {
             return Err(Refusal::LongReference);
         }
         let parsed = self.parse(request, Strictness::New);
-        if let Err(Refusal::InvalidSchema(FormatError::Invalid { .. })) = parsed {
+        let is_invalid = matches!(parsed, Err(Refusal::InvalidSchema(FormatError::Invalid { .. })));
+        if is_invalid || self.schema.format.is_compiled(&self.sent_text) {
             let sent = Schema {
                 text: self.sent_text.clone(),
                 ..self.schema.clone()

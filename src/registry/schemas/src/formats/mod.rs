@@ -49,6 +49,11 @@ impl Format {
         }
     }
 
+    /// Whether `text` has something that is checked, and that its printed text lacks.
+    pub(crate) fn is_compiled(self, text: &str) -> bool {
+        self == Self::Protobuf && protobuf::is_descriptor(text)
+    }
+
     /// Whether an import stores `text` as it is. Registries print Protobuf in different ways, and the
     /// GUID follows the text.
     pub(crate) fn is_imported_verbatim(self, text: &str) -> bool {

@@ -163,6 +163,19 @@ fn the_refusal_of_a_descriptor_quotes_the_declaration() {
 }
 
 #[test]
+fn a_descriptor_is_refused_if_its_text_would_number_the_messages_otherwise() {
+    let mut file = decoded(&compiled("message M { message Inner {} optional group Part = 1 {} }"));
+    let schema = |file: &FileDescriptorProto| body("PROTOBUF", BASE64_STANDARD.encode(file.encode_to_vec()));
+    Registry::default().register("s", &schema(&file));
+    file.message_type[0].nested_type.reverse();
+    let message = Registry::default().reject("s", &schema(&file), 42201);
+    assert!(
+        message.contains("`Inner`") && message.contains("before the group `Part`"),
+        "{message}"
+    );
+}
+
+#[test]
 fn what_could_not_be_decoded_is_refused() {
     let mut registry = Registry::default();
     registry.register("money", &proto("message Money {}"));

@@ -9,13 +9,13 @@ use std::{
 use millrace_values::{SchemaError, load_protobuf_text};
 
 use super::{
-    descriptor::{Enum, Field, File, Message, ProtoFile},
+    descriptor::{Enum, Field, File, Message, ProtoFile, Type},
     options::is_compiled_map_entry,
     spelling::{Place, Spelling, tag},
     symbols::{Symbols, join},
 };
 use crate::formats::{
-    error::FormatError,
+    error::{FormatError, refuse},
     work::{Budget, Referenced},
 };
 
@@ -55,6 +55,28 @@ pub(super) fn check(
         checker.check_type(&method.output_type, &file.package, &place)?;
     }
     check_decoder(&spelling.text, references, budget)
+}
+
+/// A record names its message by positions. A client with a descriptor counts groups among them, and the readers of the
+/// stored text do not.
+pub(super) fn check_positions<'a>(
+    messages: &[Message],
+    fields: impl Iterator<Item = &'a Field>,
+) -> Result<(), FormatError> {
+    let groups = fields.filter(|field| field.field_type() == Type::Group);
+    let groups = HashSet::<&str>::from_iter(groups.filter_map(|field| field.type_name.rsplit('.').next()));
+    let is_group = |message: &&Message| groups.contains(message.name.as_str());
+    let mut from_first_group = messages.iter().skip_while(|message| !is_group(message));
+    if let Some(group) = from_first_group.next()
+        && let Some(later) = from_first_group.find(|message| !is_group(message) && !is_compiled_map_entry(message))
+    {
+        refuse!(
+            "records of the message `{}` would be read as another one: declare it before the group `{}`",
+            later.name,
+            group.name
+        );
+    }
+    (messages.iter()).try_for_each(|one| check_positions(&one.messages, one.fields.iter().chain(&one.extensions)))
 }
 
 /// Those pass their types on, so they are not there only for options.

@@ -68,6 +68,10 @@ pub(super) fn parse(
 ) -> Result<Schema, FormatError> {
     let schema = if is_descriptor(text) {
         let sources = source::load(source::parse_descriptor(text)?, references, budget)?;
+        if strictness == Strictness::New {
+            let file = &sources[0].file;
+            check::check_positions(&file.messages, file.extensions.iter())?;
+        }
         Schema::of_descriptor(sources, Style::Descriptor, budget)?
     } else {
         let ParsedText { file, spelling } = source::parse_text(text, Origin::File, budget)?;
