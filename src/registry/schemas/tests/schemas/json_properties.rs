@@ -44,8 +44,26 @@ const KEYWORDS: [&str; 24] = [
     "unevaluatedProperties",
 ];
 
+/// Up to draft 7 the siblings of a `$ref` must be ignored, but boon checks a `const` among them.
+fn remove_ignored_constants(schema: &mut Value) {
+    match schema {
+        Value::Object(members) => {
+            if members.contains_key("$ref") {
+                members.remove("const");
+            }
+            members.values_mut().for_each(remove_ignored_constants);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_ignored_constants),
+        _ => {}
+    }
+}
+
 /// For each value, whether the schema allows it.
 fn judge(schema: &Value, values: &[Value]) -> Vec<bool> {
+    let mut schema = schema.clone();
+    if schema["$schema"].as_str().is_none_or(|draft| draft.contains("draft-0")) {
+        remove_ignored_constants(&mut schema);
+    }
     let mut compiler = Compiler::new();
     compiler.set_default_draft(Draft::V7);
     compiler
