@@ -295,27 +295,23 @@ pub fn check<D: TopicDefaults>(
             if let Some(breach) = all.find(|breach| earlier.is_none_or(|earlier| shape.worsens(earlier, *breach))) {
                 return Err(Violation::of(ruled, topic, breach));
             }
+            if earlier.is_none_or(|earlier| earlier.partitions < shape.partitions) {
+                assert_may_grow(shape, ruled);
+            }
         }
-    }
-    for name in names {
-        assert_no_growth_beyond_limits(before, &after, name, defaults);
     }
     Ok(())
 }
 
-fn assert_no_growth_beyond_limits(before: &Image, after: &Image, name: &str, defaults: &impl TopicDefaults) {
-    let Some(topic) = after.topic(name) else { return };
-    let has_grown = (before.topic(name)).is_none_or(|earlier| earlier.partitions.len() < topic.partitions.len());
-    for ruled in after.rules().over(name).filter(|_| has_grown) {
-        let prefix = &ruled.prefix;
-        let has_room = |max| ruled.usage.partitions() <= max as usize;
-        assert!(
-            ruled.rule.max_partitions.is_none_or(has_room),
-            "{prefix}* is overfilled"
-        );
-        let broken = breaches(after, topic, ruled.rule, defaults).next();
-        assert_eq!(broken, None, "{name} has grown, and breaks the rule for {prefix}*");
-    }
+fn assert_may_grow(shape: Shape, ruled: &RuledPrefix) {
+    let prefix = &ruled.prefix;
+    let has_room = |max| ruled.usage.partitions() <= max as usize;
+    assert!(
+        ruled.rule.max_partitions.is_none_or(has_room),
+        "{prefix}* is overfilled"
+    );
+    let broken = shape.own_breaches(ruled.rule).next();
+    assert_eq!(broken, None, "a topic grows, and breaks the rule for {prefix}*");
 }
 
 /// A reassignment that adds replicas can be called off, although that takes them away again.
