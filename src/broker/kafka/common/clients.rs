@@ -68,6 +68,7 @@ pub struct ClientList {
     /// The viewer may see only the clients of their own user.
     pub is_own_only: bool,
     /// Those of `nodes` that cannot reach the quorum, and so may not know of all other nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cut_off: Vec<i32>,
 }
 
