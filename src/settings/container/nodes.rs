@@ -201,6 +201,7 @@ fn may_be_joined(sources: &Sources, voters: &str) -> bool {
     let hosts = [
         own_voter(sources, voters).and_then(|address| Some(address.rsplit_once(':')?.0)),
         listener_in(sources, LISTENERS, controllers_listener(sources)).map(|listener| listener.host_or("any")),
+        listener_in(sources, LISTENERS, &brokers_listener(sources)).map(|listener| listener.host_or("any")),
         listener_in(sources, ADVERTISED, &brokers_listener(sources)).map(|listener| listener.host),
     ];
     let is_reachable = |host: &str| !matches!(host, "" | "0.0.0.0" | "[::]" | "[::1]") && !is_loopback(host);

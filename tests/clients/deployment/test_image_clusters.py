@@ -449,7 +449,8 @@ def test_the_only_voter_closes_its_port_when_its_file_gains_protection(nodes):
     {"ADVERTISED_LISTENERS": "PLAINTEXT://localhost:9092"},
     {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:SASL_PLAINTEXT", "INTER_BROKER_PASSWORD": "hidden"},
     {"LISTENER_SECURITY_PROTOCOL_MAP": "PLAINTEXT:PLAINTEXT,CONTROLLER:SSL"},
-], ids=["loopback", "logins", "protected-controller"])
+    {"LISTENERS": "PLAINTEXT://127.0.0.1:9092,CONTROLLER://:9093"},
+], ids=["loopback", "logins", "protected-controller", "behind-a-proxy"])
 def test_the_only_voter_opens_no_port_where_kafka_would_admit_no_stranger(nodes, more):
     nodes.launch(1, only_voter(**more))
     nodes.wait_ready(1)
