@@ -346,10 +346,13 @@ fn resolve_references(
     Ok(references)
 }
 
-/// In the order of Confluent's normalization, and each once.
+/// In the order of Confluent's normalization, and each once. If two have one name, their order says which counts.
 fn normalized(references: &[Reference]) -> Vec<Reference> {
     let mut sorted = Vec::from_iter(IndexSet::<&Reference>::from_iter(references).into_iter().cloned());
-    sorted.sort_by(|one, other| one.subject.cmp(&other.subject).then(one.version.cmp(&other.version)));
+    let names = IndexSet::<&String>::from_iter(references.iter().map(|reference| &reference.name));
+    if names.len() == sorted.len() {
+        sorted.sort_by(|one, other| one.subject.cmp(&other.subject).then(one.version.cmp(&other.version)));
+    }
     sorted
 }
 

@@ -176,6 +176,29 @@ fn a_descriptor_is_refused_if_its_text_would_number_the_messages_otherwise() {
 }
 
 #[test]
+fn normalizing_keeps_the_positions_of_messages() {
+    let text = "message M { map<string, int32> m = 1; message Pay {} message Refund {} \
+                optional group H = 3 {} optional group G = 2 {} }";
+    let mut file = decoded(&compiled(text));
+    let names = |file: &FileDescriptorProto| {
+        Vec::from_iter((file.message_type[0].nested_type.iter()).map(|nested| nested.name().to_owned()))
+    };
+    // As protoc declares them.
+    file.message_type[0].nested_type[..3].rotate_right(1);
+    assert_eq!(names(&file), ["MEntry", "Pay", "Refund", "H", "G"]);
+    let mut registry = Registry::default();
+    let of_text = registry.send("POST /subjects/s/versions?normalize=true", &body("PROTOBUF", text));
+    let descriptor = body("PROTOBUF", BASE64_STANDARD.encode(file.encode_to_vec()));
+    let id = registry.send("POST /subjects/s/versions?normalize=true", &descriptor)["id"].take();
+    assert_ne!(id, of_text["id"], "the text counts Pay as the first");
+    let served = registry.ask(&format!("GET /schemas/ids/{id}?format=serialized"));
+    assert_eq!(
+        names(&decoded(served["schema"].as_str().expect("Base64"))),
+        names(&file)
+    );
+}
+
+#[test]
 fn what_could_not_be_decoded_is_refused() {
     let mut registry = Registry::default();
     registry.register("money", &proto("message Money {}"));

@@ -3,7 +3,7 @@
 
 use indexmap::IndexSet;
 
-use super::descriptor::{Enum, Field, File, Message, Range};
+use super::descriptor::{Enum, Field, File, Message, Range, Type};
 
 /// What becomes of the first number of an enum, which is its default.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -23,7 +23,8 @@ pub(super) fn sort(file: &mut File, default: EnumDefault) {
 
 fn sort_declarations(messages: &mut [Message], enums: &mut [Enum], extensions: &mut [Field], default: EnumDefault) {
     for message in messages {
-        message.fields.sort_by_key(Field::number);
+        // A group declares a message.
+        (message.fields).sort_by_key(|field| (field.field_type() != Type::Group).then(|| field.number()));
         message.extension_ranges.sort_by_key(Range::start);
         message.reserved_ranges.sort_by_key(Range::start);
         message.reserved_names.sort();

@@ -12,7 +12,7 @@ use super::{
     descriptor::{Enum, FIELD_NUMBER_MAX, Field, File, Label, Message, Range, Service, Type},
     options::{self, Setting, plain_number, quoted},
     spelling::{Place, Spelling, tag},
-    symbols::{Symbols, join},
+    symbols::{Item, Symbols, join},
 };
 use crate::formats::{
     error::{FormatError, refuse},
@@ -105,6 +105,8 @@ struct Scope<'a> {
     messages: IndexMap<&'a str, Declared<'a>>,
     taken: HashSet<&'a str>,
     declared: &'a [Message],
+    /// The position of the last message that is no entry of a map.
+    last_plain: Option<usize>,
 }
 
 impl<'a> Scope<'a> {
@@ -117,6 +119,7 @@ impl<'a> Scope<'a> {
             place,
             tags,
             taken: HashSet::new(),
+            last_plain: declared.iter().rposition(|message| !options::is_map_entry(message)),
             declared,
         }
     }
@@ -225,6 +228,16 @@ impl Printer<'_> {
         self.block(head, &sections)
     }
 
+    /// Whether the text writes a map's entry out before another message, whose position would change without it.
+    fn holds_position(&self, entry: &Message, scope: &Scope<'_>) -> bool {
+        let unlinked = self
+            .symbols
+            .get(&join(&scope.name, &entry.name))
+            .map(|symbol| symbol.item);
+        let is_written_out = matches!(unlinked, Some(Item::Message(it)) if !options::is_compiled_map_entry(it));
+        is_written_out && scope.messages.get_index_of(entry.name.as_str()) < scope.last_plain
+    }
+
     fn print_field(&mut self, field: &Field, place: &Place<'_>, scope: &mut Scope<'_>) -> Result<String, FormatError> {
         self.budget.spend(4 + field.type_name.len() / 4)?;
         let label = match field.label() {
@@ -244,19 +257,24 @@ impl Printer<'_> {
         }
         let is_map = |entry: &Message| match self.style {
             Style::Descriptor | Style::Abridged => false,
+            _ if self.holds_position(entry, scope) => false,
             // Confluent's registry normalizes an entry of any name to a map.
             Style::Compared => is_entry_of(entry, field),
             _ => is_entry_of(entry, field) && entry.name == camel_case(&format!("_{}_entry", field.name)),
         };
-        Ok(match scope.take(field, is_map).map(|entry| &entry.message.fields[..]) {
-            Some([key, value]) => format!(
-                "map<{}, {}> {} {end};\n",
-                key.type_text(),
-                value.type_text(),
-                field.name
-            ),
-            _ => format!("{label}{} {} {end};\n", field.type_text(), field.name),
-        })
+        let simple_name = field.type_name.rsplit('.').next().unwrap_or_default();
+        let is_map = (scope.messages.get(simple_name)).is_some_and(|entry| is_map(entry.message));
+        Ok(
+            match scope.take(field, |_| is_map).map(|entry| &entry.message.fields[..]) {
+                Some([key, value]) => format!(
+                    "map<{}, {}> {} {end};\n",
+                    key.type_text(),
+                    value.type_text(),
+                    field.name
+                ),
+                _ => format!("{label}{} {} {end};\n", field.type_text(), field.name),
+            },
+        )
     }
 
     fn print_field_options(&mut self, field: &Field, place: &Place<'_>) -> Result<String, FormatError> {
