@@ -160,7 +160,15 @@ pub(super) fn by_id(request: &mut RegistryRequest<'_>, id: i32, route: IdRoute) 
 
 pub(super) fn by_guid(request: &mut RegistryRequest<'_>, guid: Uuid) -> Result<Decision, Refusal> {
     let found = first_readable(request, request.store.named_by_guid(guid))?;
-    let mut decision = show_schema(request, found.ok_or_else(|| unknown_guid(request.store, guid))?)?;
+    let found = found.ok_or_else(|| unknown_guid(request.store, guid))?;
+    // A GUID names no context, and the client would look for the references in its own.
+    let context = &found.name.subject.context;
+    let text = text_of(request, found)?;
+    let mut schema = shown(request, found, &text).schema_only();
+    if *context != Context::default() {
+        schema = schema.with_qualified_references(context);
+    }
+    let mut decision = Decision::json(&schema);
     decision.holds_if_behind = true;
     Ok(decision)
 }

@@ -8,7 +8,7 @@ use millrace_schemas::{Record, SkippedRecord, Standing};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::registry::{Registry, body, numbered, with};
+use crate::registry::{Registry, body, numbered, record, referring, with};
 
 const NONE: &Value = &Value::Null;
 const INT: &str = "\"int\"";
@@ -273,4 +273,16 @@ fn a_version_that_level_24_has_stored_under_a_repeated_id_stays() {
     assert_eq!(registry.ask("GET /subjects/own/versions/latest")["id"], 7);
     assert_eq!(registry.ask("GET /schemas/ids/7?subject=own")["schema"], STRING);
     assert_eq!(registry.ask("GET /schemas/ids/7")["schema"], INT);
+}
+
+#[test]
+fn the_references_of_a_guid_name_their_context() {
+    let mut registry = Registry::default();
+    let unit = |symbol: &str| json!({ "type": "enum", "name": "Unit", "symbols": [symbol] });
+    registry.register("unit", &body("AVRO", unit("KG")));
+    registry.register(":.eu:unit", &body("AVRO", unit("LB")));
+    let schema = referring(record(json!([{ "name": "unit", "type": "Unit" }])), "Unit", "unit");
+    let added = registry.send("POST /subjects/:.eu:weights/versions", &schema);
+    let found = by_guid(&mut registry, added["guid"].as_str().expect("a GUID"));
+    assert_eq!(found["references"][0]["subject"], ":.eu:unit");
 }
