@@ -109,6 +109,43 @@ fn protobuf_matches_fields_by_number() {
 }
 
 #[test]
+fn a_protobuf_field_may_only_gain_values() {
+    let of = |kind: &str| proto(&format!("enum E {{ A = 0; }} message Order {{ {kind} total = 1; }}"));
+    for (narrow, wide) in [
+        ("int32", "int64"),
+        ("uint32", "int64"),
+        ("uint32", "uint64"),
+        ("bool", "uint32"),
+        ("sint32", "sint64"),
+        ("E", "int64"),
+        ("string", "bytes"),
+        ("int32", "repeated int32"),
+        ("string", "repeated string"),
+        ("Order", "repeated Order"),
+        ("map<string, int32>", "map<string, int64>"),
+    ] {
+        check(of(narrow), of(wide), None);
+        check(of(wide), of(narrow), Some("total"));
+    }
+    for (signed, unsigned) in [("int32", "uint32"), ("int64", "uint64"), ("sfixed32", "fixed32")] {
+        check(of(signed), of(unsigned), Some("total"));
+        check(of(unsigned), of(signed), Some("total"));
+    }
+    check(of("E"), of("int32"), None);
+    check(of("int32"), of("E"), None);
+}
+
+#[test]
+fn debeziums_units_count_as_logical_types() {
+    let of = |kind: Value| record(json!([{ "name": "at", "type": kind }]));
+    let unit = |name: &str| of(json!({ "type": "long", "connect.name": format!("io.debezium.time.{name}") }));
+    check(unit("Timestamp"), unit("MicroTimestamp"), Some("timestamp-micros"));
+    check(unit("MicroTime"), unit("NanoTime"), Some("NanoTime"));
+    let millis = of(json!({ "type": "long", "logicalType": "timestamp-millis" }));
+    check(unit("Timestamp"), millis, None);
+}
+
+#[test]
 fn a_json_schema_must_accept_all_that_the_old_one_has() {
     let of = |schema: Value| body("JSON", schema);
     let object = |properties: Value, is_open: bool| {

@@ -82,7 +82,8 @@ impl<'a> LogicalType<'a> {
             Json::Number(digits) | Json::String(digits) => digits.parse::<u32>().ok(),
             _ => None,
         };
-        match properties.get("logicalType")?.as_str()? {
+        let name = properties.get("logicalType").and_then(Json::as_str);
+        match name.or_else(|| unit_of_debezium(properties))? {
             "decimal" => {
                 let scale = number("scale").unwrap_or(0);
                 let precision = number("precision").filter(|precision| *precision >= scale.max(1))?;
@@ -92,6 +93,18 @@ impl<'a> LogicalType<'a> {
             name => (name.len() <= NAME_BYTES_MAX).then_some(Self::Other(name)),
         }
     }
+}
+
+/// Debezium names its units only for Kafka Connect. Some are those of Avro's logical types.
+fn unit_of_debezium(properties: &Members) -> Option<&str> {
+    let name = properties.get("connect.name")?.as_str()?;
+    Some(match name.strip_prefix("io.debezium.time.")? {
+        "Date" => "date",
+        "Timestamp" => "timestamp-millis",
+        "MicroTimestamp" => "timestamp-micros",
+        "NanoTimestamp" => "timestamp-nanos",
+        _ => name,
+    })
 }
 
 impl Display for Meaning<'_> {

@@ -1,5 +1,5 @@
 //! Whether a reader's messages can read a writer's, by the rules of Confluent's registry. Messages
-//! match by their names, and fields by their numbers.
+//! match by their names, and fields by their numbers. Unlike there, a field must also have room for each written value.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -43,10 +43,10 @@ pub(super) fn compare(reader: &Symbols<'_>, writer: &Symbols<'_>, budget: &mut B
     Ok(comparison.breaks)
 }
 
-/// Two types can read each other if their encodings are equal.
+/// A field's type, as far as it decides what the bytes mean.
 #[derive(PartialEq, Eq)]
 enum Encoding<'a> {
-    /// The first of the scalar types that share the encoding.
+    /// All enums are one type.
     Scalar(Type),
     Message(&'a str),
     Group(&'a str),
@@ -54,6 +54,29 @@ enum Encoding<'a> {
     Map(Vec<Encoding<'a>>),
     /// A stored schema may name a type that nothing defines.
     Undefined(&'a str),
+}
+
+impl Encoding<'_> {
+    /// Whether each value of `written` is read as itself. A narrower number would be cut, and other bytes are no text.
+    fn reads(&self, written: &Self) -> bool {
+        match (self, written) {
+            (Self::Map(parts), Self::Map(written)) => {
+                parts.len() == written.len() && parts.iter().zip(written).all(|(part, written)| part.reads(written))
+            }
+            (Self::Scalar(read), Self::Scalar(written)) => {
+                let wider: &[Type] = match written {
+                    Type::Bool => &[Type::Int32, Type::Uint32, Type::Int64, Type::Uint64, Type::Enum],
+                    Type::Int32 | Type::Enum => &[Type::Int32, Type::Enum, Type::Int64],
+                    Type::Uint32 => &[Type::Int64, Type::Uint64],
+                    Type::Sint32 => &[Type::Sint64],
+                    Type::String => &[Type::Bytes],
+                    _ => &[],
+                };
+                read == written || wider.contains(read)
+            }
+            _ => self == written,
+        }
+    }
 }
 
 /// A message on one side of the comparison.
@@ -140,26 +163,29 @@ impl<'a> Comparison<'a> {
     ) -> Result<(), FormatError> {
         let read_encoding = encoding(self.reader, reader, read, self.budget)?;
         let written_encoding = encoding(self.writer, writer, written, self.budget)?;
-        if read_encoding != written_encoding {
+        if !read_encoding.reads(&written_encoding) {
             let written_type = describe(&written_encoding, written);
             let read_type = describe(&read_encoding, read);
             let change = format!("is written as {written_type}, but read as {read_type}");
             self.add_break(reader, read, &change, "give the new type a new number");
             return Ok(());
         }
-        // A repeated number may be packed, which a reader of a single number cannot parse.
-        let is_number = matches!(read_encoding, Encoding::Scalar(scalar) if scalar != Type::String);
-        if let Some(read_label) = reader.written_label(read)
-            && let Some(written_label) = writer.written_label(written)
-            && (read_label == Label::Repeated) != (written_label == Label::Repeated)
-            && is_number
-        {
+        let is_number = matches!(read_encoding, Encoding::Scalar(kind) if !matches!(kind, Type::String | Type::Bytes));
+        let advice = "give the new field a new number";
+        if written.label() == Label::Repeated && read.label() != Label::Repeated {
             self.add_break(
                 reader,
                 read,
-                "is repeated on one side only",
-                "give the new field a new number",
+                "is repeated only for the writer, so values would be lost",
+                advice,
             );
+        } else if read.label() == Label::Repeated
+            && writer
+                .written_label(written)
+                .is_some_and(|label| label != Label::Repeated)
+            && is_number
+        {
+            self.add_break(reader, read, "is repeated on one side only", advice);
         }
         let parts = match written_encoding {
             Encoding::Map(parts) => parts,
@@ -248,17 +274,10 @@ fn plain_encoding<'a>(
     budget: &mut Budget,
 ) -> Result<Encoding<'a>, FormatError> {
     if field.type_name.is_empty() {
-        return Ok(Encoding::Scalar(match field.field_type() {
-            Type::Int32 | Type::Uint32 | Type::Int64 | Type::Uint64 | Type::Bool => Type::Int32,
-            Type::Sint32 | Type::Sint64 => Type::Sint32,
-            Type::Fixed32 | Type::Sfixed32 => Type::Fixed32,
-            Type::Fixed64 | Type::Sfixed64 => Type::Fixed64,
-            Type::String | Type::Bytes => Type::String,
-            other => other,
-        }));
+        return Ok(Encoding::Scalar(field.field_type()));
     }
     Ok(match symbols.find_type(&field.type_name, side.symbol.name, budget)? {
-        Some(symbol) if matches!(symbol.item, Item::Enum(_)) => Encoding::Scalar(Type::Int32),
+        Some(symbol) if matches!(symbol.item, Item::Enum(_)) => Encoding::Scalar(Type::Enum),
         Some(symbol) if field.field_type() == Type::Group => Encoding::Group(symbol.name),
         Some(symbol) => Encoding::Message(symbol.name),
         None => Encoding::Undefined(&field.type_name),
@@ -267,6 +286,7 @@ fn plain_encoding<'a>(
 
 fn describe(encoding: &Encoding<'_>, field: &Field) -> String {
     let describe_part = |part: &Encoding<'_>| match part {
+        Encoding::Scalar(Type::Enum) => "an enum".to_owned(),
         Encoding::Scalar(scalar) => scalar_name(*scalar),
         named => describe(named, field),
     };
