@@ -100,8 +100,9 @@ def test_a_backlog_passes_through_the_pool_which_shrinks_afterwards(make_broker,
     missed = pool.mib("missed_bytes_total")
     assert pool.read(topic) == values
     assert pool.mib("missed_bytes_total") - missed < 8
-    # The recent batches have 24 MiB, and the read cache has 12.
-    assert 30 <= pool.mib("used_bytes") <= pool.mib() <= 48
+    # The recent batches have 24 MiB. The read cache may have 12, and keeps 4 to 6 of what a lone reader has passed.
+    assert 28 <= pool.mib("used_bytes") <= 31
+    assert pool.mib("used_bytes") <= pool.mib() <= 48
     pool.client.delete(topic)
     wait("the pool is small again", lambda: pool.mib() <= 12)
     assert status_mib(pool.broker, "AnonHugePages") <= 12
