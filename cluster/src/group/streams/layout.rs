@@ -1,10 +1,10 @@
 //! The tasks and internal topics that a topology has with the topics that exist.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use thiserror::Error;
 
-use super::{CopartitionGroup, Subtopology, TopicSpec, Topology, topology::SizingOrder};
+use super::{CopartitionGroup, Subtopology, TopicSpec, Topology};
 use crate::{controller::topics::NewTopic, metadata::Image};
 
 /// Most topics that a status names. Each heartbeat repeats the status.
@@ -66,22 +66,10 @@ fn partitions_of(image: &Image, name: &str) -> Option<i32> {
 }
 
 impl Layout {
-    /// New topics get the counts of the classic protocol. Existing ones may have those of either [`SizingOrder`].
     #[must_use]
     pub fn of(topology: &Topology, image: &Image) -> Self {
-        let fits = |layout: &Self| !matches!(layout.not_ready, Some(NotReady::WrongCount { .. }));
-        let layout = Self::in_order(SizingOrder::Numbers, topology, image);
-        if fits(&layout) {
-            return layout;
-        }
-        Some(Self::in_order(SizingOrder::Text, topology, image))
-            .filter(fits)
-            .unwrap_or(layout)
-    }
-
-    fn in_order(order: SizingOrder, topology: &Topology, image: &Image) -> Self {
         let mut layout = Self::default();
-        match layout.count(order, topology, image) {
+        match layout.count(topology, image) {
             Ok(task_counts) => layout.task_counts = task_counts,
             Err(not_ready) => layout.not_ready = Some(not_ready),
         }
@@ -89,13 +77,14 @@ impl Layout {
     }
 
     /// Notes the partitions of the internal topics, and returns the tasks of each subtopology.
-    fn count(&mut self, order: SizingOrder, topology: &Topology, image: &Image) -> Result<Vec<i32>, NotReady> {
+    fn count(&mut self, topology: &Topology, image: &Image) -> Result<Vec<i32>, NotReady> {
         let sources = topology.subtopologies().iter().flat_map(|one| &one.sources);
         let topics = Vec::from_iter(sources.filter(|name| image.topic(name).is_none()).cloned());
         if !topics.is_empty() {
             return Err(NotReady::MissingSources { topics });
         }
-        let mut counts = topology.input_counts(order, |name| partitions_of(image, name).unwrap_or(0));
+        let mut counts = topology.input_counts(|name| partitions_of(image, name).unwrap_or(0));
+        adopt_existing(topology, image, &mut counts);
         let mut task_counts = Vec::new();
         for one in topology.subtopologies() {
             for group in &one.copartition_groups {
@@ -171,6 +160,18 @@ impl Layout {
                 .collect(),
         };
         topics.iter().map(|name| new(by_name[name])).collect()
+    }
+}
+
+/// A repartition topic takes its count from whichever input is known first, and the classic protocol visits them in the
+/// order of a hash. So an existing one keeps its count, if any source or stated count can have given it.
+fn adopt_existing<'a>(topology: &'a Topology, image: &Image, counts: &mut BTreeMap<&'a str, i32>) {
+    let possible = BTreeSet::from_iter(counts.values().copied());
+    let repartitioned = topology.subtopologies().iter().flat_map(|one| &one.repartition_sources);
+    for topic in repartitioned.filter(|topic| topic.partitions == 0) {
+        if let Some(found) = partitions_of(image, &topic.name).filter(|found| possible.contains(found)) {
+            counts.insert(&topic.name, found);
+        }
     }
 }
 

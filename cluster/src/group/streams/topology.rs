@@ -147,16 +147,6 @@ impl Subtopology {
     }
 }
 
-/// The order in which subtopologies size their repartition topics. It matters if one reads both the output of another
-/// and a topic with fewer partitions.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum SizingOrder {
-    /// By the numbers that their ids are, as in the classic protocol.
-    Numbers,
-    /// By their ids as text, with "10" before "9". Version 0.5 has created topics so.
-    Text,
-}
-
 /// A valid topology.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Topology {
@@ -213,7 +203,7 @@ impl Topology {
 
     fn check_repartitions(&self) -> Result<(), TopologyError> {
         let written = BTreeSet::from_iter(self.subtopologies.iter().flat_map(|one| &one.repartition_sinks));
-        let counts = self.input_counts(SizingOrder::Numbers, |_| 1);
+        let counts = self.input_counts(|_| 1);
         for topic in self.subtopologies.iter().flat_map(|one| &one.repartition_sources) {
             let topic = &topic.name;
             if !written.contains(topic) {
@@ -227,8 +217,8 @@ impl Topology {
     }
 
     /// The partitions of each input, before co-partitioning. A repartition topic without a stated count
-    /// gets the largest that is known among its writer's inputs. Subtopologies are visited in rounds.
-    pub(super) fn input_counts(&self, order: SizingOrder, of_source: impl Fn(&str) -> i32) -> BTreeMap<&str, i32> {
+    /// gets the largest that is known among its writer's inputs. Subtopologies are visited in rounds, by their numbers.
+    pub(super) fn input_counts(&self, of_source: impl Fn(&str) -> i32) -> BTreeMap<&str, i32> {
         let mut counts = BTreeMap::new();
         for one in &self.subtopologies {
             counts.extend(one.sources.iter().map(|name| (name.as_str(), of_source(name))));
@@ -236,10 +226,7 @@ impl Topology {
             counts.extend(stated.map(|topic| (topic.name.as_str(), topic.partitions)));
         }
         // Of two numbers, the longer is the larger.
-        let rank = |index: usize| match order {
-            SizingOrder::Numbers => (self.subtopologies[index].id.len(), index),
-            SizingOrder::Text => (0, index),
-        };
+        let rank = |index: usize| (self.subtopologies[index].id.len(), index);
         let mut is_done = vec![false; self.subtopologies.len()];
         let mut due = BTreeSet::from_iter((0..is_done.len()).map(rank));
         let mut visited = (0, 0);

@@ -119,6 +119,20 @@ fn the_tenth_subtopology_is_sized_after_the_ninth_unless_its_topic_is_older() {
 }
 
 #[test]
+fn a_repartition_topic_keeps_the_count_that_another_order_has_given_it() {
+    let chain = vec![
+        between("0", &["t"], &[], &["first"]),
+        between("1", &["narrow"], &["first"], &["second"]),
+        between("2", &[], &["second"], &[]),
+    ];
+    let mut app = App::new(3, chain);
+    for (topic, partitions) in [("narrow", 1), ("first", 3), ("second", 1)] {
+        app.story.topic(topic, partitions);
+    }
+    assert_eq!(Layout::of(&app.topology, &app.story.image).task_counts(), [3, 3, 1]);
+}
+
+#[test]
 fn joined_topics_must_have_equal_counts() {
     let joined = subtopology("0", &["t", "u"], |one| {
         one.copartition_groups.push(together(&[0, 1], &[]))
