@@ -39,13 +39,15 @@ pub(crate) struct Schema(Vec<Declared>);
 /// A message, and those that are declared within it.
 struct Declared {
     descriptor: MessageDescriptor,
-    nested: Vec<Declared>,
+    /// `None` if it has a group. Some clients count that among the nested messages, and others do not.
+    nested: Option<Vec<Declared>>,
 }
 
 impl Declared {
     fn of(descriptor: MessageDescriptor) -> Self {
+        let has_group = descriptor.fields().any(|field| field.is_group());
         Self {
-            nested: descriptor.child_messages().map(Self::of).collect(),
+            nested: (!has_group).then(|| descriptor.child_messages().map(Self::of).collect()),
             descriptor,
         }
     }
@@ -73,7 +75,7 @@ fn add_indexed(level: &[Declared], path: &[i64], all: &mut Vec<Indexed>) {
             .for_each(|index| avro::encode::long(*index, &mut indexes));
         let descriptor = declared.descriptor.clone();
         all.push(Indexed { descriptor, indexes });
-        add_indexed(&declared.nested, &path, all);
+        add_indexed(declared.nested.as_deref().unwrap_or_default(), &path, all);
     }
 }
 
@@ -126,11 +128,15 @@ impl Schema {
     /// index stands for the first message.
     fn message(&self, input: &mut &[u8]) -> Result<&MessageDescriptor, ValueError> {
         let unknown = || ValueError::mismatch("the message indexes name no message of the schema");
-        let (mut level, mut found) = (&self.0, self.0.first());
+        let unclear =
+            || ValueError::mismatch("it names a message beside a group, and clients number those differently");
+        let mut level = Some(&self.0);
+        let mut found = self.0.first();
         for _ in 0..u64::try_from(avro::long(input)?).map_err(|_| unknown())? {
             let index = usize::try_from(avro::long(input)?).map_err(|_| unknown())?;
-            let declared = level.get(index).ok_or_else(unknown)?;
-            (level, found) = (&declared.nested, Some(declared));
+            let declared = level.ok_or_else(unclear)?.get(index).ok_or_else(unknown)?;
+            level = declared.nested.as_ref();
+            found = Some(declared);
         }
         let found = found.filter(|declared| !declared.descriptor.is_map_entry());
         Ok(&found.ok_or_else(unknown)?.descriptor)

@@ -107,10 +107,8 @@ fn message_indexes_count_what_the_registered_schema_declares() {
     let order = |first| format!("message O {{ {first} message Paid {{}} map<bool, O> m = 2; message Refunded {{}} }}");
     let text = order("map<string, string> tags = 1;");
     assert_eq!(nested(&text), ["O.Paid {}", "O.Refunded {}", ""]);
-    assert_eq!(
-        nested(&order("optional group G = 1 {}"))[..2],
-        ["O.Paid {}", "O.Refunded {}"]
-    );
+    // Java's client would mean Refunded by the position that Python's gives to Paid.
+    assert_eq!(nested(&order("optional group G = 1 {}")), ["", "", ""]);
     let entry = "message E { option map_entry = true; optional bool key = 1; optional bool value = 2; }";
     assert_eq!(nested(&order(entry)), ["", "O.Paid {}", "O.Refunded {}"]);
     // Python registers a descriptor, and counts its entries.
