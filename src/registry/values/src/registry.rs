@@ -170,9 +170,9 @@ impl<G: FnMut(&str) -> Result<Option<Vec<u8>>, String>> Loading<G> {
     }
 
     fn by_id(&mut self, subject: Option<&Subject>, id: SchemaId) -> Result<Response, SchemaError> {
-        let (path, subject) = match id {
-            SchemaId::Number(number) => (format!("/schemas/ids/{number}"), subject),
-            SchemaId::Guid(guid) => (format!("/schemas/guids/{guid}"), None),
+        let path = match id {
+            SchemaId::Number(number) => format!("/schemas/ids/{number}"),
+            SchemaId::Guid(guid) => format!("/schemas/guids/{guid}"),
         };
         let query = subject.map(|subject| format!("{path}?subject={}", utf8_percent_encode(subject.name(), ESCAPED)));
         match query.map(|query| self.find(&query)).transpose()?.flatten() {

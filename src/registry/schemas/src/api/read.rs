@@ -158,8 +158,20 @@ pub(super) fn by_id(request: &mut RegistryRequest<'_>, id: i32, route: IdRoute) 
     Ok(decision)
 }
 
+/// Equal texts with equal references have one GUID, although the references may mean other schemas in each context. So
+/// the request's subject and context choose among them, as for an id.
 pub(super) fn by_guid(request: &mut RegistryRequest<'_>, guid: Uuid) -> Result<Decision, Refusal> {
-    let found = first_readable(request, request.store.named_by_guid(guid))?;
+    let store = request.store;
+    let own_context = request.context.cloned().unwrap_or_default();
+    let named = Subject::parse(request.query.subject.as_deref().unwrap_or_default(), &own_context);
+    let named = store.follow_alias(&named);
+    let all = || store.named_by_guid(guid);
+    let of_subject = request
+        .namesakes(&named)
+        .take_while(|subject| !subject.is_context())
+        .find_map(|subject| all().find(|found| found.name.subject == subject));
+    let of_context = all().filter(|found| found.name.subject.context == named.context);
+    let found = first_readable(request, of_subject.into_iter().chain(of_context).chain(all()))?;
     let found = found.ok_or_else(|| unknown_guid(request.store, guid))?;
     // A GUID names no context, and the client would look for the references in its own.
     let context = &found.name.subject.context;
@@ -169,7 +181,8 @@ pub(super) fn by_guid(request: &mut RegistryRequest<'_>, guid: Uuid) -> Result<D
         schema = schema.with_qualified_references(context);
     }
     let mut decision = Decision::json(&schema);
-    decision.holds_if_behind = true;
+    let is_wanted = found.name.subject == named || named.is_context() && *context == named.context;
+    decision.holds_if_behind = is_wanted || found.version.schema.references.is_empty();
     Ok(decision)
 }
 
