@@ -4,7 +4,7 @@
 //! - Records are applied in the order of their offsets.
 //! - The indexes have exactly the entries of the stored versions.
 //! - A context's highest id never falls, and is at least the id of each of its versions.
-//! - The versions that an id names without a subject have one text.
+//! - The versions that an id names without a subject have one text, and refer to the same versions.
 //! - A log gives the same state before and after compaction, if its tombstones are kept. The exception is an id that
 //!   another registry has given out twice, if that registry has then rewritten or removed the earlier version.
 
@@ -193,7 +193,7 @@ impl Store {
             version.schema = equal.version.schema.clone();
         }
         let holder = self.with_id(&name.subject.context, version.id).next();
-        let holder = holder.filter(|holder| holder.version.schema.text != version.schema.text);
+        let holder = holder.filter(|holder| !holder.version.schema.means(&version.schema, &name.subject.context));
         version.repeats_id = holder.is_some();
         // Confluent's registry ignores such a record. Here it stays readable, since records and references may name
         // it. A record of this registry's own, which has the highest id, counts as it was confirmed.

@@ -1,6 +1,9 @@
 //! What an id names, and a version of a subject.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, OnceLock},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -41,6 +44,12 @@ impl Reference {
 }
 
 impl Schema {
+    /// Whether both have the same text, and refer to the same versions from `context`.
+    pub(super) fn means(&self, other: &Self, context: &Context) -> bool {
+        let targets = |schema: &Self| BTreeSet::from_iter(schema.references.iter().map(|one| one.target(context)));
+        self.text == other.text && targets(self) == targets(other)
+    }
+
     /// A property of its metadata.
     pub(crate) fn property(&self, name: &str) -> Option<&str> {
         self.metadata.as_ref()?.property(name)

@@ -247,6 +247,19 @@ fn the_earlier_of_two_schemas_keeps_their_id_and_the_later_one_stays_readable() 
 }
 
 #[test]
+fn an_id_is_repeated_also_by_the_same_text_with_other_references() {
+    let mut registry = Registry::default();
+    let stored = |subject: &str, unit: &str| {
+        let references = [json!({ "name": "Unit", "subject": unit, "version": 1 })];
+        json!({ "subject": subject, "version": 1, "id": 7, "schema": "\"Unit\"", "references": references })
+    };
+    registry.inherit(&stored("z", "kilos")).expect("it is the first");
+    registry.inherit(&stored("y", ":.:kilos")).expect("it means the same");
+    assert!(registry.inherit(&stored("a", "pounds")).is_err());
+    assert_eq!(registry.ask("GET /schemas/ids/7/subjects"), json!(["y", "z"]));
+}
+
+#[test]
 fn a_repeated_id_names_the_same_schema_after_deletions_and_compaction() {
     let mut registry = with_repeated_id();
     registry.register("more", &body("AVRO", INT));
@@ -285,4 +298,20 @@ fn the_references_of_a_guid_name_their_context() {
     let added = registry.send("POST /subjects/:.eu:weights/versions", &schema);
     let found = by_guid(&mut registry, added["guid"].as_str().expect("a GUID"));
     assert_eq!(found["references"][0]["subject"], ":.eu:unit");
+
+    registry.register(":.uk:unit", &body("AVRO", unit("ST")));
+    for subject in ["loads", ":.uk:parcels"] {
+        let same = registry.send(&format!("POST /subjects/{subject}/versions"), &schema);
+        assert_eq!(same["guid"], added["guid"]);
+    }
+    let route = format!("/schemas/guids/{}", added["guid"].as_str().expect("a GUID"));
+    for (target, referred) in [
+        (route.clone(), "unit"),
+        (format!("{route}?subject=weights"), ":.eu:unit"),
+        (format!("{route}?subject=parcels"), ":.uk:unit"),
+        (format!("/contexts/.uk{route}?subject=weights"), ":.uk:unit"),
+    ] {
+        let found = registry.ask(&format!("GET {target}"));
+        assert_eq!(found["references"][0]["subject"], referred, "{target}");
+    }
 }
