@@ -1,6 +1,6 @@
 //! The routes that return one schema, or what belongs to it.
 
-use std::{borrow::Cow, collections::BTreeSet};
+use std::{borrow::Cow, cell::LazyCell, collections::BTreeSet};
 
 use millrace_values::SchemaId;
 use serde_json::json;
@@ -115,20 +115,31 @@ pub(super) fn with_metadata(request: &mut RegistryRequest<'_>, subject: &Subject
     show(request, found.ok_or(Refusal::NoSchema { sought })?)
 }
 
-pub(super) fn by_id(request: &mut RegistryRequest<'_>, id: i32, route: IdRoute) -> Result<Decision, Refusal> {
+/// The subject that the query names, after its alias is followed. Without one, it is the request's context.
+fn queried_subject(request: &RegistryRequest<'_>) -> Subject {
     let context = request.context.cloned().unwrap_or_default();
     let named = Subject::parse(request.query.subject.as_deref().unwrap_or_default(), &context);
-    let named = request.store.follow_alias(&named);
+    request.store.follow_alias(&named)
+}
+
+/// The first version that `find` gives for the subject or a namesake. A context has none.
+fn find_in_namesakes<'a>(
+    request: &RegistryRequest<'_>,
+    named: &Subject,
+    find: impl Fn(Subject) -> Option<NamedVersion<'a>>,
+) -> Option<NamedVersion<'a>> {
+    let mut subjects = request.namesakes(named).take_while(|subject| !subject.is_context());
+    subjects.find_map(find)
+}
+
+pub(super) fn by_id(request: &mut RegistryRequest<'_>, id: i32, route: IdRoute) -> Result<Decision, Refusal> {
     let store = request.store;
-    let within = |subject: Subject| {
+    let named = queried_subject(request);
+    let of_subject = find_in_namesakes(request, &named, |subject| {
         store
             .carrying_id(&subject.context, id)
             .find(|found| found.name.subject == subject)
-    };
-    let of_subject = request
-        .namesakes(&named)
-        .take_while(|subject| !subject.is_context())
-        .find_map(within);
+    });
     let context = of_subject.map_or(&named.context, |found| &found.name.subject.context);
     let readable = first_readable(request, of_subject.into_iter().chain(store.with_id(context, id)))?;
     let found = readable.ok_or_else(|| unknown(store, format!("the id {id}"), id > store.highest_id(context)))?;
@@ -162,14 +173,13 @@ pub(super) fn by_id(request: &mut RegistryRequest<'_>, id: i32, route: IdRoute) 
 /// the request's subject and context choose among them, as for an id.
 pub(super) fn by_guid(request: &mut RegistryRequest<'_>, guid: Uuid) -> Result<Decision, Refusal> {
     let store = request.store;
-    let own_context = request.context.cloned().unwrap_or_default();
-    let named = Subject::parse(request.query.subject.as_deref().unwrap_or_default(), &own_context);
-    let named = store.follow_alias(&named);
+    let named = queried_subject(request);
     let all = || store.named_by_guid(guid);
-    let of_subject = request
-        .namesakes(&named)
-        .take_while(|subject| !subject.is_context())
-        .find_map(|subject| all().find(|found| found.name.subject == subject));
+    // Thousands of subjects may share a GUID, so they are scanned once, not for each context.
+    let same_name = LazyCell::new(|| Vec::from_iter(all().filter(|found| found.name.subject.name == named.name)));
+    let of_subject = find_in_namesakes(request, &named, |subject| {
+        same_name.iter().copied().find(|found| found.name.subject == subject)
+    });
     let of_context = all().filter(|found| found.name.subject.context == named.context);
     let found = first_readable(request, of_subject.into_iter().chain(of_context).chain(all()))?;
     let found = found.ok_or_else(|| unknown_guid(request.store, guid))?;
