@@ -96,16 +96,22 @@ fn a_join_by_foreign_key_gets_the_counts_that_kafka_gives_it() {
     assert_eq!(flat(&a.tasks.active).len(), 9);
 }
 
-#[test]
-fn the_tenth_subtopology_is_sized_after_the_ninth_unless_its_topic_is_older() {
+/// The topic `second` gets 3 partitions or 1, by the order in which the first two subtopologies are visited.
+fn chain_with_a_narrow_input(ids: [&str; 3]) -> App {
     let chain = vec![
-        between("9", &["t"], &[], &["first"]),
-        between("10", &["narrow"], &["first"], &["second"]),
-        between("11", &[], &["second"], &[]),
+        between(ids[0], &["t"], &[], &["first"]),
+        between(ids[1], &["narrow"], &["first"], &["second"]),
+        between(ids[2], &[], &["second"], &[]),
     ];
     let mut app = App::new(3, chain);
     app.story.topic("narrow", 1);
     app.story.topic("first", 3);
+    app
+}
+
+#[test]
+fn the_tenth_subtopology_is_sized_after_the_ninth_unless_its_topic_is_older() {
+    let mut app = chain_with_a_narrow_input(["9", "10", "11"]);
     let layout = |app: &App| Layout::of(&app.topology, &app.story.image);
     assert_eq!(layout(&app).partitions(&topic_spec("second", 0)), 3);
     // The counts are in the order of the ids as text.
@@ -120,15 +126,8 @@ fn the_tenth_subtopology_is_sized_after_the_ninth_unless_its_topic_is_older() {
 
 #[test]
 fn a_repartition_topic_keeps_the_count_that_another_order_has_given_it() {
-    let chain = vec![
-        between("0", &["t"], &[], &["first"]),
-        between("1", &["narrow"], &["first"], &["second"]),
-        between("2", &[], &["second"], &[]),
-    ];
-    let mut app = App::new(3, chain);
-    for (topic, partitions) in [("narrow", 1), ("first", 3), ("second", 1)] {
-        app.story.topic(topic, partitions);
-    }
+    let mut app = chain_with_a_narrow_input(["0", "1", "2"]);
+    app.story.topic("second", 1);
     assert_eq!(Layout::of(&app.topology, &app.story.image).task_counts(), [3, 3, 1]);
 }
 
