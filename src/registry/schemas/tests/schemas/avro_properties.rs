@@ -145,7 +145,9 @@ impl Leaf {
         let has_same_unit = written_unit
             .zip(read_unit)
             .is_none_or(|(written, read)| written == read);
-        number <= read.number_max() && written_amount == read_amount && has_same_unit
+        // Not all bytes are text.
+        let fits = number <= read.number_max() && (self.base, read.base) != ("bytes", "string");
+        fits && written_amount == read_amount && has_same_unit
     }
 }
 

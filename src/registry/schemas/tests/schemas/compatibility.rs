@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::registry::{Registry, body, proto, record, with};
+use crate::registry::{Registry, body, proto, record, referring, with};
 
 /// Checks that `new` may follow `old`, or else that the refusal has `reason`.
 #[track_caller]
@@ -40,8 +40,25 @@ fn avro_follows_schema_resolution() {
         record(json!([{ "name": "sum", "aliases": ["total"], "type": "int" }])),
         None,
     );
+    check(of(json!("string")), of(json!("bytes")), None);
+    check(of(json!("bytes")), of(json!(["null", "string"])), Some("total"));
     check(record(list("int")), record(list("long")), None);
     check(record(list("long")), record(list("int")), Some("head"));
+}
+
+#[test]
+fn an_alias_must_leave_each_field_one_partner() {
+    let plain = |name: &str| json!({ "name": name, "type": "int" });
+    let aliased = |name: &str, alias: &str| with(plain(name), "aliases", json!([alias]));
+    let one = || record(json!([plain("a")]));
+    check(
+        one(),
+        record(json!([plain("a"), aliased("b", "a")])),
+        Some("both read the written field `a`"),
+    );
+    let two = record(json!([plain("a"), plain("b")]));
+    check(two, record(json!([aliased("a", "b")])), Some("fields `a` and `b`"));
+    check(one(), record(json!([aliased("a", "a")])), None);
 }
 
 #[test]
@@ -136,6 +153,53 @@ fn a_protobuf_field_may_only_gain_values() {
 }
 
 #[test]
+fn a_protobuf_field_keeps_its_default() {
+    let of_proto2 = |kind: &str, option: &str| {
+        let message = format!("message Order {{ optional {kind} total = 1 {option}; }}");
+        body(
+            "PROTOBUF",
+            format!("package shop; enum E {{ B = 1; A = 0; }} {message}"),
+        )
+    };
+    let of_proto3 = |kind: &str| {
+        proto(&format!(
+            "enum E {{ A = 0; B = 1; }} message Order {{ {kind} total = 1; }}"
+        ))
+    };
+    for (kind, zero, other) in [
+        ("int32", "0", "5"),
+        ("bool", "false", "true"),
+        ("double", "0.0", "0.5"),
+        ("string", r#""""#, r#""0""#),
+        ("E", "A", "B"),
+    ] {
+        let with_default = |value: &str| of_proto2(kind, &format!("[default = {value}]"));
+        check(of_proto3(kind), with_default(zero), None);
+        check(of_proto3(kind), with_default(other), Some("has the default"));
+        check(with_default(other), of_proto3(kind), Some("has the default"));
+        check(with_default(zero), with_default(other), Some("has the default"));
+    }
+    check(of_proto3("E"), of_proto2("E", ""), Some("has the default `0`"));
+    check(
+        of_proto2("bool", "[default = true]"),
+        of_proto2("int64", "[default = 1]"),
+        None,
+    );
+}
+
+#[test]
+fn a_file_that_is_one_public_import_has_the_messages_of_that() {
+    let mut registry = Registry::default();
+    registry.register("wide", &proto("message Order { int64 total = 1; }"));
+    registry.register("narrow", &proto("message Order { int32 total = 1; }"));
+    let importing = |subject| referring(proto(r#"import public "order.proto";"#), "order.proto", subject);
+    registry.register("s", &importing("narrow"));
+    registry.register("s", &importing("wide"));
+    registry.register("t", &importing("wide"));
+    assert!(registry.reject("t", &importing("narrow"), 40901).contains("total"));
+}
+
+#[test]
 fn debeziums_units_count_as_logical_types() {
     let of = |kind: Value| record(json!([{ "name": "at", "type": kind }]));
     let unit = |name: &str| of(json!({ "type": "long", "connect.name": format!("io.debezium.time.{name}") }));
@@ -143,6 +207,8 @@ fn debeziums_units_count_as_logical_types() {
     check(unit("MicroTime"), unit("NanoTime"), Some("NanoTime"));
     let millis = of(json!({ "type": "long", "logicalType": "timestamp-millis" }));
     check(unit("Timestamp"), millis, None);
+    let of_connect = of(json!({ "type": "long", "connect.name": "org.apache.kafka.connect.data.Timestamp" }));
+    check(of_connect, unit("MicroTimestamp"), Some("timestamp-micros"));
 }
 
 #[test]

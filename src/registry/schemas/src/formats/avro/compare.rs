@@ -1,9 +1,10 @@
 //! Whether one schema can read the data of another, by "Schema Resolution" of Avro's specification.
-//! Namespaces do not count, as in Avro's Java library. Unlike there, [logical types](super::logical) do.
+//! Namespaces do not count, as in Avro's Java library. Unlike there, [logical types](super::logical) do,
+//! and bytes are no text.
 
 use std::collections::{HashSet, VecDeque};
 
-use indexmap::IndexMap;
+use indexmap::{IndexMap, IndexSet};
 use millrace_values::avro::types::{Body, Field, Schema, Type};
 
 use super::logical::Meaning;
@@ -103,7 +104,7 @@ impl<'a> Comparison<'a> {
             self.budget.spend(20)?;
             self.breaks.add(
                 format_args!("{place} is written as {written}, but read as {read}"),
-                "keep the logical type, or add a new field",
+                "keep the type, or add a new field",
             );
         }
         Ok(())
@@ -178,13 +179,26 @@ impl<'a> Comparison<'a> {
         written: &IndexMap<String, Field>,
         record: &str,
     ) -> Result<(), FormatError> {
+        let mut taken = HashSet::new();
         for (name, field) in read {
             self.budget.spend(1 + field.aliases.len())?;
             let place = format!("the field `{name}` of `{record}`");
-            let source = std::iter::once(name)
-                .chain(&field.aliases)
-                .find_map(|name| written.get(name));
-            match source {
+            let names = std::iter::once(name).chain(&field.aliases);
+            let sources = IndexSet::<_>::from_iter(names.filter(|name| written.contains_key(*name)));
+            // Java's library renames a written field to that with the alias, and others prefer the name.
+            let shared = sources.iter().find(|source| !taken.insert(**source));
+            let remedy = "remove the alias, or one of the fields";
+            if let Some(shared) = shared {
+                let cause = format_args!("{place} and another one both read the written field `{shared}`");
+                self.breaks.add(cause, remedy);
+            } else if sources.len() > 1 {
+                let cause = format_args!(
+                    "{place} matches the written fields `{}` and `{}`",
+                    sources[0], sources[1]
+                );
+                self.breaks.add(cause, remedy);
+            }
+            match sources.first().map(|source| &written[*source]) {
                 Some(source) => self.compare_types(&field.field_type, &source.field_type, &place)?,
                 None if field.default.is_some() => {}
                 None => self.breaks.add(

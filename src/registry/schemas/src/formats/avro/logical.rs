@@ -47,6 +47,8 @@ impl<'a> Meaning<'a> {
     pub(super) fn reads(self, written: Self) -> bool {
         use LogicalType::{Decimal, Other};
         match (self.logical, written.logical) {
+            // Not all bytes are UTF-8.
+            _ if self.base == "string" && written.base == "bytes" => false,
             (
                 Some(Decimal { precision, scale, fits }),
                 Some(Decimal {
@@ -83,7 +85,7 @@ impl<'a> LogicalType<'a> {
             _ => None,
         };
         let name = properties.get("logicalType").and_then(Json::as_str);
-        match name.or_else(|| unit_of_debezium(properties))? {
+        match name.or_else(|| unit_of_connect(properties))? {
             "decimal" => {
                 let scale = number("scale").unwrap_or(0);
                 let precision = number("precision").filter(|precision| *precision >= scale.max(1))?;
@@ -95,16 +97,17 @@ impl<'a> LogicalType<'a> {
     }
 }
 
-/// Debezium names its units only for Kafka Connect. Some are those of Avro's logical types.
-fn unit_of_debezium(properties: &Members) -> Option<&str> {
+/// Debezium and older converters name their units only for Kafka Connect. Some are those of Avro's logical types.
+fn unit_of_connect(properties: &Members) -> Option<&str> {
     let name = properties.get("connect.name")?.as_str()?;
-    Some(match name.strip_prefix("io.debezium.time.")? {
-        "Date" => "date",
-        "Timestamp" => "timestamp-millis",
-        "MicroTimestamp" => "timestamp-micros",
-        "NanoTimestamp" => "timestamp-nanos",
-        _ => name,
-    })
+    match name {
+        "io.debezium.time.Date" | "org.apache.kafka.connect.data.Date" => Some("date"),
+        "org.apache.kafka.connect.data.Time" => Some("time-millis"),
+        "io.debezium.time.Timestamp" | "org.apache.kafka.connect.data.Timestamp" => Some("timestamp-millis"),
+        "io.debezium.time.MicroTimestamp" => Some("timestamp-micros"),
+        "io.debezium.time.NanoTimestamp" => Some("timestamp-nanos"),
+        _ => name.starts_with("io.debezium.time.").then_some(name),
+    }
 }
 
 impl Display for Meaning<'_> {

@@ -1,12 +1,13 @@
 //! Whether a reader's messages can read a writer's, by the rules of Confluent's registry. Messages
-//! match by their names, and fields by their numbers. Unlike there, a field must also have room for each written value.
+//! match by their names, and fields by their numbers. Unlike there, a field must also have room for each
+//! written value, and keep its default.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use indexmap::IndexSet;
 
 use super::{
-    descriptor::{Field, Label, Message, Type, scalar_name},
+    descriptor::{EnumValue, Field, Label, Message, Type, scalar_name},
     options::is_map_entry,
     symbols::{Item, Symbol, Symbols},
 };
@@ -17,8 +18,8 @@ use crate::formats::{
 
 pub(super) fn compare(reader: &Symbols<'_>, writer: &Symbols<'_>, budget: &mut Budget) -> Result<Breaks, FormatError> {
     let mut breaks = Breaks::default();
-    let read_package = &reader.own_file.package;
-    let written_package = &writer.own_file.package;
+    let read_package = &reader.file_of_records.package;
+    let written_package = &writer.file_of_records.package;
     if read_package != written_package {
         breaks.add(
             format_args!("the writer's package is `{written_package}`, but the reader's is `{read_package}`"),
@@ -26,7 +27,9 @@ pub(super) fn compare(reader: &Symbols<'_>, writer: &Symbols<'_>, budget: &mut B
         );
         return Ok(breaks);
     }
-    let own = writer.all().filter(|symbol| std::ptr::eq(symbol.file, writer.own_file));
+    let own = writer
+        .all()
+        .filter(|symbol| std::ptr::eq(symbol.file, writer.file_of_records));
     let own = own.filter(|symbol| matches!(symbol.item, Item::Message(message) if !is_map_entry(message)));
     let mut comparison = Comparison {
         reader,
@@ -187,6 +190,9 @@ impl<'a> Comparison<'a> {
         {
             self.add_break(reader, read, "is repeated on one side only", advice);
         }
+        if written.label() == Label::Optional && read.label() == Label::Optional {
+            self.compare_defaults(reader, read, writer, written)?;
+        }
         let parts = match written_encoding {
             Encoding::Map(parts) => parts,
             single => vec![single],
@@ -195,6 +201,33 @@ impl<'a> Comparison<'a> {
             if let Encoding::Message(name) | Encoding::Group(name) = part {
                 self.messages.insert(name);
             }
+        }
+        Ok(())
+    }
+
+    /// A writer leaves out a field that is unset, and in proto3 one that is zero. The reader takes its own default.
+    fn compare_defaults(
+        &mut self,
+        reader: Side<'a>,
+        read: &Field,
+        writer: Side<'a>,
+        written: &Field,
+    ) -> Result<(), FormatError> {
+        let has_same_syntax = reader.symbol.file.is_proto3() == writer.symbol.file.is_proto3();
+        if has_same_syntax && read.default_value.is_none() && written.default_value.is_none() {
+            return Ok(());
+        }
+        let read_default = default_of(self.reader, reader, read, self.budget)?;
+        let written_default = default_of(self.writer, writer, written, self.budget)?;
+        if read_default != written_default {
+            let change =
+                format!("has the default `{written_default}` for the writer, but `{read_default}` for the reader");
+            self.add_break(
+                reader,
+                read,
+                &change,
+                "keep the default, or give the field a new number",
+            );
         }
         Ok(())
     }
@@ -281,6 +314,41 @@ fn plain_encoding<'a>(
         Some(symbol) if field.field_type() == Type::Group => Encoding::Group(symbol.name),
         Some(symbol) => Encoding::Message(symbol.name),
         None => Encoding::Undefined(&field.type_name),
+    })
+}
+
+/// In one spelling for each value. A bool and an enum's value are numbers.
+fn default_of(
+    symbols: &Symbols<'_>,
+    side: Side<'_>,
+    field: &Field,
+    budget: &mut Budget,
+) -> Result<String, FormatError> {
+    let stated = field.default_value.as_deref();
+    if !field.type_name.is_empty() {
+        let Some(Item::Enum(choice)) = symbols
+            .find_type(&field.type_name, side.symbol.name, budget)?
+            .map(|symbol| symbol.item)
+        else {
+            return Ok(String::new());
+        };
+        budget.spend(choice.values.len() / 8)?;
+        let value = choice
+            .values
+            .iter()
+            .find(|value| stated.is_none_or(|name| value.name == name));
+        return Ok(value.map_or(0, EnumValue::number).to_string());
+    }
+    Ok(match (field.field_type(), stated.unwrap_or("0")) {
+        (Type::String | Type::Bytes, _) => stated.unwrap_or_default().to_owned(),
+        (Type::Bool, word) => u8::from(word == "true").to_string(),
+        (Type::Float, digits) => digits
+            .parse()
+            .map_or(digits.to_owned(), |number: f32| number.to_string()),
+        (Type::Double, digits) => digits
+            .parse()
+            .map_or(digits.to_owned(), |number: f64| number.to_string()),
+        (_, digits) => digits.to_owned(),
     })
 }
 

@@ -46,6 +46,8 @@ impl<'a> Symbol<'a> {
 
 pub(super) struct Symbols<'a> {
     pub(super) own_file: &'a File,
+    /// The file whose messages records name: the imported one if the schema is only one public import.
+    pub(super) file_of_records: &'a File,
     /// Of two declarations with one name, the first counts. Those of the schema's own file are first.
     declared: IndexMap<String, Declared<'a>>,
     /// Indexes of `declared`, by the extended message and then by number.
@@ -54,8 +56,17 @@ pub(super) struct Symbols<'a> {
 
 impl<'a> Symbols<'a> {
     pub(super) fn of(sources: &'a [ProtoFile], budget: &mut Budget) -> Result<Self, FormatError> {
+        let own_file = &sources[0].file;
+        let is_only_import = own_file.imports.len() == 1
+            && own_file.public_imports == [0]
+            && own_file.messages.is_empty()
+            && own_file.enums.is_empty();
         let mut symbols = Self {
-            own_file: &sources[0].file,
+            own_file,
+            file_of_records: sources
+                .get(1)
+                .filter(|_| is_only_import)
+                .map_or(own_file, |source| &source.file),
             declared: IndexMap::new(),
             extensions: HashMap::new(),
         };
