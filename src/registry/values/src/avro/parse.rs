@@ -1,6 +1,6 @@
 //! Reads the JSON of an Avro schema, by the rules of Avro's Java library.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 
 use indexmap::{IndexMap, IndexSet};
 
@@ -8,7 +8,7 @@ use super::types::{Body, Definition, Field, Name, PRIMITIVES, Schema, Type};
 use crate::{
     error::ParseError,
     limits::{NAME_BYTES_MAX, PENDING_TYPES_MAX},
-    ordered_json::{Json, Members},
+    ordered_json::{Json, Members, line_of},
 };
 
 /// Returns [`ParseError::Invalid`], with the arguments of `format!` as the reason.
@@ -45,7 +45,7 @@ pub enum Strictness {
 /// Each of `references` uses only its own names and those of the ones before it. Defaults are not checked.
 ///
 /// # Errors
-/// [`ParseError`] if a text is no schema.
+/// [`ParseError`] if a text is no schema. For `text` it names the line.
 pub fn parse<'a>(
     text: &str,
     references: impl IntoIterator<Item = &'a str>,
@@ -53,15 +53,22 @@ pub fn parse<'a>(
 ) -> Result<Schema, ParseError> {
     let mut parser = Parser {
         definitions: IndexMap::new(),
-        pending: BTreeSet::new(),
+        pending: BTreeMap::new(),
+        path: Vec::new(),
         strictness: Strictness::Stored,
     };
     for reference in references {
-        parser.parse_text(reference)?;
+        parser.parse_root(Json::parse(reference)?)?;
     }
     let referenced_count = parser.definitions.len();
     parser.strictness = strictness;
-    let root = parser.parse_text(text)?;
+    let root = parser.parse_root(Json::parse(text)?).map_err(|error| match error {
+        ParseError::Invalid { reason } => {
+            let path = Vec::from_iter(parser.path.iter().map(|step| step.text()));
+            ParseError::invalid(format_args!("at line {}, {reason}", line_of(text, &path)))
+        }
+        limit => limit,
+    })?;
     Ok(Schema {
         definitions: parser.definitions,
         referenced_count,
@@ -105,19 +112,39 @@ fn placeholder() -> Definition {
     }
 }
 
+/// From an object or a list of JSON to one of its parts.
+#[derive(Clone, Copy)]
+enum Step {
+    Attribute(&'static str),
+    Index(usize),
+}
+
+impl Step {
+    fn text(self) -> String {
+        match self {
+            Self::Attribute(name) => name.to_owned(),
+            Self::Index(index) => index.to_string(),
+        }
+    }
+}
+
 struct Parser {
     /// In the order in which they are first named.
     definitions: IndexMap<Name, Definition>,
-    /// Those that are in use, and not yet defined. Java's library allows that since 1.12.
-    pending: BTreeSet<usize>,
+    /// Those that are in use, and not yet defined, with the path of their first use. Java's library allows that since 1.12.
+    pending: BTreeMap<usize, Vec<Step>>,
+    /// Leads to the part that is being read, and after an error to its cause.
+    path: Vec<Step>,
     strictness: Strictness,
 }
 
 impl Parser {
-    fn parse_text(&mut self, text: &str) -> Result<Type, ParseError> {
-        let mut json = Json::parse(text)?;
+    fn parse_root(&mut self, mut json: Json) -> Result<Type, ParseError> {
         json.respell_numbers(as_in_java);
         let root = self.parse_type(&json, "")?;
+        if let Some(first_use) = self.pending.values().next() {
+            self.path.clone_from(first_use);
+        }
         match self.first_pending() {
             None => Ok(root),
             Some(name) if name.simple == "object" => {
@@ -128,8 +155,29 @@ impl Parser {
     }
 
     fn first_pending(&self) -> Option<&Name> {
-        let (name, _) = self.definitions.get_index(*self.pending.first()?)?;
+        let (name, _) = self.definitions.get_index(*self.pending.keys().next()?)?;
         Some(name)
+    }
+
+    fn within<T>(
+        &mut self,
+        step: Step,
+        read: impl FnOnce(&mut Self) -> Result<T, ParseError>,
+    ) -> Result<T, ParseError> {
+        self.path.push(step);
+        let part = read(self)?;
+        self.path.pop();
+        Ok(part)
+    }
+
+    fn parse_attribute(
+        &mut self,
+        attributes: &Members,
+        name: &'static str,
+        namespace: &str,
+    ) -> Result<Type, ParseError> {
+        let json = required(attributes, name)?;
+        self.within(Step::Attribute(name), |parser| parser.parse_type(json, namespace))
     }
 
     fn parse_type(&mut self, json: &Json, namespace: &str) -> Result<Type, ParseError> {
@@ -148,7 +196,7 @@ impl Parser {
         }
         let defined_in = |namespace| {
             let index = self.definitions.get_index_of(&Name::new(name, namespace));
-            index.filter(|index| !self.pending.contains(index))
+            index.filter(|index| !self.pending.contains_key(index))
         };
         if let Some(index) = defined_in(namespace).or_else(|| defined_in("")) {
             return Ok(Type::Named(index));
@@ -158,7 +206,7 @@ impl Parser {
             return Err(ParseError::LongName);
         }
         let (index, _) = self.definitions.insert_full(name, placeholder());
-        self.pending.insert(index);
+        self.pending.entry(index).or_insert_with(|| self.path.clone());
         if let Some(first) = self.first_pending().filter(|_| self.pending.len() > PENDING_TYPES_MAX) {
             refuse!("`{first}` and {PENDING_TYPES_MAX} more types are not defined yet; define them before their use");
         }
@@ -169,8 +217,8 @@ impl Parser {
         let mut parsed = Vec::new();
         let mut unnamed = HashSet::new();
         let mut named = HashSet::new();
-        for json in branches {
-            let branch = self.parse_type(json, namespace)?;
+        for (index, json) in branches.iter().enumerate() {
+            let branch = self.within(Step::Index(index), |parser| parser.parse_type(json, namespace))?;
             let is_first = match &branch {
                 Type::Primitive { name, .. } => unnamed.insert(*name),
                 Type::Array { .. } => unnamed.insert("array"),
@@ -190,18 +238,18 @@ impl Parser {
         let keyword = match required(attributes, "type")? {
             Json::String(keyword) => keyword.as_str(),
             // Avro's Python library accepts this, and so do the registries that use it.
-            inner if self.strictness == Strictness::Stored => return self.parse_type(inner, namespace),
+            _ if self.strictness == Strictness::Stored => return self.parse_attribute(attributes, "type", namespace),
             inner => refuse!("the attribute `type` of a type must be a name, and not {inner}"),
         };
         let properties = properties(attributes, &TYPE_ATTRIBUTES);
         match keyword {
             "record" | "error" | "enum" | "fixed" => self.define(keyword, attributes, properties, namespace),
             "array" => {
-                let items = Box::new(self.parse_type(required(attributes, "items")?, namespace)?);
+                let items = Box::new(self.parse_attribute(attributes, "items", namespace)?);
                 Ok(Type::Array { items, properties })
             }
             "map" => {
-                let values = Box::new(self.parse_type(required(attributes, "values")?, namespace)?);
+                let values = Box::new(self.parse_attribute(attributes, "values", namespace)?);
                 Ok(Type::Map { values, properties })
             }
             name => self.find(name, namespace, properties),
@@ -222,7 +270,7 @@ impl Parser {
         let aliases = self.aliases(attributes)?;
         let aliases = aliases.iter().map(|alias| Name::new(alias, &name.namespace));
         let known = self.definitions.get_index_of(&name);
-        let is_repeated = known.is_some_and(|index| !self.pending.contains(&index));
+        let is_repeated = known.is_some_and(|index| !self.pending.contains_key(&index));
         let index = known.unwrap_or(self.definitions.len());
         // The name is defined before the body is read, because a record's fields may use the record.
         if !is_repeated {
@@ -285,7 +333,7 @@ impl Parser {
         for symbol in strings(attributes, "symbols")? {
             self.check_name(symbol)?;
             if !symbols.insert(symbol.to_owned()) {
-                refuse!("the enum `{name}` has the symbol `{symbol}` twice");
+                refuse!("the enum `{name}` has the symbol `{symbol}` twice; remove one");
             }
         }
         let default = text(attributes, "default");
@@ -293,7 +341,7 @@ impl Parser {
             && !symbols.contains(default)
             && self.strictness == Strictness::New
         {
-            refuse!("the default `{default}` of the enum `{name}` is not among its symbols");
+            refuse!("the default `{default}` of the enum `{name}` is not among its symbols; add it");
         }
         Ok(Body::Enum { symbols, default })
     }
@@ -303,16 +351,22 @@ impl Parser {
             refuse!("the record `{record}` needs a list of `fields`");
         };
         let mut fields = IndexMap::new();
-        for json in listed {
-            let Some(attributes) = json.as_object() else {
-                refuse!("a field of `{record}` must be an object, and not {json}");
+        for (index, json) in listed.iter().enumerate() {
+            let add = |parser: &mut Self| {
+                let Some(attributes) = json.as_object() else {
+                    refuse!("a field of `{record}` must be an object, and not {json}");
+                };
+                let name = required_name(attributes)?;
+                parser.check_name(name)?;
+                let field = parser.parse_field(attributes, &record.namespace)?;
+                if fields.insert(name.to_owned(), field).is_some() {
+                    refuse!("the record `{record}` has the field `{name}` twice; rename one");
+                }
+                Ok(())
             };
-            let name = required_name(attributes)?;
-            self.check_name(name)?;
-            let field = self.parse_field(attributes, &record.namespace)?;
-            if fields.insert(name.to_owned(), field).is_some() {
-                refuse!("the record `{record}` has the field `{name}` twice");
-            }
+            self.within(Step::Attribute("fields"), |parser| {
+                parser.within(Step::Index(index), add)
+            })?;
         }
         Ok(fields)
     }
@@ -329,7 +383,7 @@ impl Parser {
     }
 
     fn parse_field(&mut self, attributes: &Members, namespace: &str) -> Result<Field, ParseError> {
-        let field_type = self.parse_type(required(attributes, "type")?, namespace)?;
+        let field_type = self.parse_attribute(attributes, "type", namespace)?;
         let order = match text(attributes, "order").map(|order| order.to_lowercase()).as_deref() {
             None | Some("ascending") => None,
             Some("descending") => Some("descending"),

@@ -1,8 +1,8 @@
 //! Checks that the default of each field is a value of the field's type.
 
 use millrace_values::{
-    avro::types::{Body, Schema, Type},
-    ordered_json::Json,
+    avro::types::{Body, Name, Schema, Type},
+    ordered_json::{Json, line_of},
 };
 
 use crate::formats::{
@@ -13,21 +13,47 @@ use crate::formats::{
 /// JSON has no numbers for these, so Avro takes them as strings.
 const NOT_FINITE: [&str; 3] = ["NaN", "Infinity", "-Infinity"];
 
-pub(super) fn check(schema: &Schema, budget: &mut Budget) -> Result<(), FormatError> {
+pub(super) fn check(schema: &Schema, text: &str, budget: &mut Budget) -> Result<(), FormatError> {
     for (record, definition) in schema.definitions.iter().skip(schema.referenced_count) {
         let Body::Record { fields, .. } = &definition.body else {
             continue;
         };
-        for (name, field) in fields {
+        for (index, (name, field)) in fields.iter().enumerate() {
             if let Some(default) = &field.default
                 && !is_value(schema, &field.field_type, default, budget)?
             {
                 let expected = schema.describe(&field.field_type);
-                refuse!("the field `{name}` of `{record}` has the type {expected}, but the default {default}");
+                let mut path = path_of_record(&Json::parse(text)?, "", record).unwrap_or_default();
+                path.extend(["fields".to_owned(), index.to_string(), "default".to_owned()]);
+                refuse!(
+                    "at line {}, the field `{name}` of `{record}` has the type {expected}, but the default {default}; \
+                     give a value of that type",
+                    line_of(text, &path)
+                );
             }
         }
     }
     Ok(())
+}
+
+/// The names and indexes that lead from `json` to the first definition of `sought`.
+fn path_of_record(json: &Json, enclosing: &str, sought: &Name) -> Option<Vec<String>> {
+    let below = |step: String, part: &Json, namespace: &str| {
+        path_of_record(part, namespace, sought).map(|rest| [vec![step], rest].concat())
+    };
+    if let Some(parts) = json.as_array() {
+        return (parts.iter().enumerate()).find_map(|(index, part)| below(index.to_string(), part, enclosing));
+    }
+    let attributes = json.as_object()?;
+    let text = |attribute: &str| attributes.get(attribute)?.as_str();
+    let name = text("name").filter(|_| attributes.contains_key("fields"));
+    let defined = name.map(|name| Name::new(name, text("namespace").unwrap_or(enclosing)));
+    if defined.as_ref() == Some(sought) {
+        return Some(Vec::new());
+    }
+    let namespace = defined.as_ref().map_or(enclosing, |name| &name.namespace);
+    let parts = ["fields", "type", "items", "values"];
+    (parts.iter()).find_map(|part| below((*part).to_owned(), attributes.get(*part)?, namespace))
 }
 
 fn is_value(schema: &Schema, expected: &Type, value: &Json, budget: &mut Budget) -> Result<bool, FormatError> {

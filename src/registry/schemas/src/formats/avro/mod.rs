@@ -28,7 +28,7 @@ pub(super) fn parse(
     let references = references.iter().map(|reference| reference.text);
     let schema = millrace_values::avro::parse(text, references, strictness)?;
     if strictness == Strictness::New {
-        defaults::check(&schema, budget)?;
+        defaults::check(&schema, text, budget)?;
     }
     Ok(schema)
 }
