@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use serde::Deserialize;
+use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
     avro,
@@ -29,8 +29,9 @@ struct Response {
     references: Option<Vec<Reference>>,
     /// With its context, as in `:.test:orders-value`, if the request has named a subject.
     subject: Option<String>,
-    /// Only a version of a subject has it.
+    /// Only a version of a subject has these two.
     id: Option<u32>,
+    version: Option<i32>,
     #[serde(rename = "ruleSet", default)]
     rule_set: serde_json::Value,
 }
@@ -146,6 +147,11 @@ fn context_of(subject: &str) -> &str {
     end.map_or("", |end| &subject[..end + ":.:".len()])
 }
 
+/// The `orders-value` of `:.test:orders-value`.
+fn name_of(subject: &str) -> &str {
+    &subject[context_of(subject).len()..]
+}
+
 struct Loading<G> {
     get: G,
     /// The bytes of all responses so far.
@@ -208,19 +214,41 @@ impl<G: FnMut(&str) -> Result<Option<Vec<u8>>, String>> Loading<G> {
     }
 
     fn find(&mut self, path: &str) -> Result<Option<Response>, SchemaError> {
+        self.json(path)?.map(|response| self.counted(response)).transpose()
+    }
+
+    fn json<T: DeserializeOwned>(&mut self, path: &str) -> Result<Option<T>, SchemaError> {
         let body = (self.get)(path).map_err(|reason| SchemaError::Request { reason: quoted(reason) })?;
         let Some(body) = body else { return Ok(None) };
         self.bytes += body.len();
         if self.bytes > RESPONSES_BYTES_MAX {
             return Err(SchemaError::TooLong);
         }
-        let response: Response =
-            serde_json::from_slice(&body).map_err(|error| SchemaError::Response { reason: quoted(error) })?;
+        serde_json::from_slice(&body).map_err(|error| SchemaError::Response { reason: quoted(error) })
+    }
+
+    fn counted(&mut self, response: Response) -> Result<Response, SchemaError> {
         self.text_bytes += response.schema.len();
         if self.text_bytes > SCHEMA_BYTES_MAX {
             return Err(SchemaError::TooLong);
         }
-        Ok(Some(response))
+        Ok(response)
+    }
+
+    /// Also one that is softly deleted, since records outlive that.
+    fn version(&mut self, subject: &str, version: i32) -> Result<Response, SchemaError> {
+        let escaped = utf8_percent_encode(subject, ESCAPED);
+        if !subject.split(['/', '\\']).any(|segment| matches!(segment, "." | "..")) {
+            return self.request(&format!("/subjects/{escaped}/versions/{version}?deleted=true"));
+        }
+        // With `../a.json` in the path, a server or proxy that decodes it first would leave the registry's routes.
+        let listed: Option<Vec<Response>> = self.json(&format!("/schemas?subjectPrefix={escaped}&deleted=true"))?;
+        let found = listed.into_iter().flatten().find(|found| {
+            found.version == Some(version) && found.subject.as_deref().map(name_of) == Some(name_of(subject))
+        });
+        self.counted(found.ok_or_else(|| SchemaError::Request {
+            reason: quoted(format_args!("the registry has no version {version} of {subject}")),
+        })?)
     }
 
     /// Each level of the recursion adds a name, so [`REFERENCES_MAX`] bounds it.
@@ -238,14 +266,8 @@ impl<G: FnMut(&str) -> Result<Option<Vec<u8>>, String>> Loading<G> {
                 None if name.len().max(subject.len()) > REFERENCE_NAME_BYTES_MAX => return Err(SchemaError::LongName),
                 None => {}
             }
-            // A server or proxy that decodes the path first would leave the registry's routes.
-            if subject.split(['/', '\\']).any(|segment| matches!(segment, "." | "..")) {
-                return Err(SchemaError::invalid(format_args!("{subject:?} is not a subject")));
-            }
             self.is_loaded.insert(name.clone(), false);
-            let segment = utf8_percent_encode(&subject, ESCAPED);
-            // Records outlive the soft deletion of a version that their schema refers to.
-            let response = self.request(&format!("/subjects/{segment}/versions/{version}?deleted=true"))?;
+            let response = self.version(&subject, version)?;
             self.follow(response.references.unwrap_or_default(), context_of(&subject))?;
             self.is_loaded.insert(name.clone(), true);
             self.references.push((name, response.schema));

@@ -147,10 +147,21 @@ fn dispatch(request: &mut RegistryRequest<'_>, route: &Route) -> Result<Decision
         Route::Id(id, route) => read::by_id(request, *id, *route),
         Route::Guid(guid) => read::by_guid(request, *guid),
         Route::IdsOfGuid(guid) => read::ids_of_guid(request, *guid),
-        Route::Subject(subject, route) => dispatch_of_subject(request, &request.store.follow_alias(subject), *route),
+        Route::Subject(subject, route) => dispatch_of_subject(request, &meant(request.store, subject, *route), *route),
         Route::Config(subject, route) => settings::config(request, subject, *route),
         Route::Mode(subject, route) => settings::mode(request, subject, *route),
     }
+}
+
+/// An alias does not hide a version that schemas refer to: their records would be read with another type.
+fn meant(store: &Store, subject: &Subject, route: SubjectRoute) -> Subject {
+    if let SubjectRoute::Version(Chosen::Number(number)) | SubjectRoute::Text(Chosen::Number(number)) = route
+        && let Some(own) = store.version(&subject.version(number))
+        && store.referring_to(own.name).next().is_some()
+    {
+        return subject.clone();
+    }
+    store.follow_alias(subject)
 }
 
 fn dispatch_of_subject(

@@ -1,6 +1,6 @@
 //! Parses a schema together with its references, which are in the store.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use sha2::{Digest, Sha256};
 
@@ -18,7 +18,7 @@ pub(super) fn parse(
     strictness: Strictness,
     budget: &mut Budget,
 ) -> Result<Parsed, Refusal> {
-    let referenced = referenced(store, context, schema)?;
+    let referenced = referenced(store, context, &schema.references)?;
     Ok(Parsed::parse(
         schema.format,
         &schema.text,
@@ -36,7 +36,7 @@ pub(super) fn digest(
     is_normalized: bool,
 ) -> Result<Option<[u8; 32]>, Refusal> {
     let mut digest = Sha256::new_with_prefix([schema.format as u8, is_normalized.into()]);
-    let referenced = referenced(store, context, schema)?;
+    let referenced = referenced(store, context, &schema.references)?;
     let texts = referenced.iter().flat_map(|one| [one.name, one.text]);
     let texts = texts.chain([schema.text.as_str()]);
     if texts.clone().map(str::len).sum::<usize>() > SCHEMA_BYTES_MAX {
@@ -49,13 +49,34 @@ pub(super) fn digest(
     Ok(Some(digest.finalize().into()))
 }
 
-fn referenced<'a>(store: &'a Store, context: &Context, schema: &'a Schema) -> Result<Vec<Referenced<'a>>, Refusal> {
+/// Whether two orders of references give each name the same text. They may lead to two versions of one name, of which
+/// the first counts.
+pub(super) fn give_same_texts(
+    store: &Store,
+    context: &Context,
+    one: &[Reference],
+    other: &[Reference],
+) -> Result<bool, Refusal> {
+    let texts = |references| {
+        let loaded = referenced(store, context, references)?.into_iter();
+        Ok::<_, Refusal>(BTreeMap::from_iter(
+            loaded.map(|Referenced { name, text }| (name, text)),
+        ))
+    };
+    Ok(one == other || texts(one)? == texts(other)?)
+}
+
+fn referenced<'a>(
+    store: &'a Store,
+    context: &Context,
+    references: &'a [Reference],
+) -> Result<Vec<Referenced<'a>>, Refusal> {
     let mut loader = Loader {
         store,
         is_loaded: HashMap::new(),
         loaded: Vec::new(),
     };
-    loader.load(&schema.references, context)?;
+    loader.load(references, context)?;
     Ok(loader.loaded)
 }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, de::IgnoredAny};
 use super::{
     access::Operation,
     error::Refusal,
-    parsing::{digest, parse, parse_stored},
+    parsing::{digest, give_same_texts, parse, parse_stored},
     request::RegistryRequest,
     route::Chosen,
 };
@@ -116,10 +116,13 @@ impl Proposal {
         }
         let config = request.store.config(subject);
         let is_normalized = request.query.normalize || config.normalize == Some(true);
-        if is_normalized {
-            schema.references = normalized(&schema.references);
-        }
         let context = subject.context.clone();
+        if is_normalized {
+            let sorted = normalized(&schema.references);
+            if give_same_texts(request.store, &context, &schema.references, &sorted)? {
+                schema.references = sorted;
+            }
+        }
         let sent_text = schema.text.clone();
         let sent = digest(request.store, &context, &schema, is_normalized)?;
         let versions = || request.store.versions_of(subject).rev().map(|found| found.version);
@@ -235,8 +238,15 @@ impl Proposal {
         mut versions: Vec<NamedVersion<'a>>,
     ) -> Result<Option<NamedVersion<'a>>, Refusal> {
         let references = &self.schema.references;
+        // A response may have added their contexts to the references that a client sends back.
+        let are_sent = |stored: &[Reference]| {
+            let is_same = |(one, other): (&Reference, &Reference)| {
+                one.name == other.name && one.target(&self.context) == other.target(&self.context)
+            };
+            stored.len() == references.len() && stored.iter().zip(references).all(is_same)
+        };
         let has_references = |stored: &Schema| {
-            stored.references == *references || self.is_normalized && normalized(&stored.references) == *references
+            are_sent(&stored.references) || self.is_normalized && are_sent(&normalized(&stored.references))
         };
         versions.retain(|found| {
             let stored = &found.version.schema;

@@ -21,19 +21,32 @@ use crate::{
 };
 
 pub(super) fn show(request: &mut RegistryRequest<'_>, found: NamedVersion<'_>) -> Result<Decision, Refusal> {
-    let text = text_of(request, found)?;
-    Ok(Decision::json(&shown(request, found, &text)))
+    show_for(request, found, &found.name.subject)
 }
 
-/// With what the parameters ask for.
-fn shown<'a>(request: &RegistryRequest<'_>, found: NamedVersion<'a>, text: &'a str) -> Shown<'a> {
+/// `named` is the subject of the request, which may be a namesake in another context.
+fn show_for(request: &mut RegistryRequest<'_>, found: NamedVersion<'_>, named: &Subject) -> Result<Decision, Refusal> {
+    let text = text_of(request, found)?;
+    Ok(Decision::json(&shown(request, found, &text, Some(&named.context))))
+}
+
+/// With what the parameters ask for. A client looks for references in the context of its URL or in the one that it has
+/// `named`. They name their own unless the version is in both.
+fn shown<'a>(
+    request: &RegistryRequest<'_>,
+    found: NamedVersion<'a>,
+    text: &'a str,
+    named: Option<&Context>,
+) -> Shown<'a> {
     let context = &found.name.subject.context;
     let max_id = request.query.fetch_max_id.then(|| request.store.highest_id(context));
     let shown = Shown::of(request.store, found).with_text(text).with_max_id(max_id);
-    if request.query.qualifies_references {
-        shown.with_qualified_references(context)
-    } else {
+    let is_in_url = request.context.is_none_or(|of_url| of_url == context);
+    let is_plain = context.is_default() || named == Some(context) && !request.query.qualifies_references;
+    if is_in_url && is_plain {
         shown
+    } else {
+        shown.with_qualified_references(context)
     }
 }
 
@@ -64,7 +77,7 @@ pub(super) fn version(
     chosen: Chosen,
 ) -> Result<Decision, Refusal> {
     let found = readable_version(request, subject, chosen)?;
-    show(request, found)
+    show_for(request, found, subject)
 }
 
 pub(super) fn text(request: &mut RegistryRequest<'_>, subject: &Subject, chosen: Chosen) -> Result<Decision, Refusal> {
@@ -161,8 +174,8 @@ pub(super) fn by_id(request: &mut RegistryRequest<'_>, id: i32, route: IdRoute) 
             return Ok(Decision::json(&request.query.page(versions)));
         }
         IdRoute::Text => Decision::text(text_of(request, found)?.into_owned()),
-        IdRoute::Schema if of_subject.is_some_and(|own| own.name == found.name) => show(request, found)?,
-        IdRoute::Schema => show_schema(request, found)?,
+        IdRoute::Schema if of_subject.is_some_and(|own| own.name == found.name) => show_for(request, found, &named)?,
+        IdRoute::Schema => show_schema(request, found, Some(&named.context))?,
     };
     // A newer state might have the id under the named subject, in another context.
     decision.holds_if_behind = (named.is_context() || found.name.subject == named) && !query.fetch_max_id;
@@ -183,14 +196,9 @@ pub(super) fn by_guid(request: &mut RegistryRequest<'_>, guid: Uuid) -> Result<D
     let of_context = all().filter(|found| found.name.subject.context == named.context);
     let found = first_readable(request, of_subject.into_iter().chain(of_context).chain(all()))?;
     let found = found.ok_or_else(|| unknown_guid(request.store, guid))?;
-    // A GUID names no context, and the client would look for the references in its own.
+    // A GUID names no context.
+    let mut decision = show_schema(request, found, None)?;
     let context = &found.name.subject.context;
-    let text = text_of(request, found)?;
-    let mut schema = shown(request, found, &text).schema_only();
-    if *context != Context::default() {
-        schema = schema.with_qualified_references(context);
-    }
-    let mut decision = Decision::json(&schema);
     let is_wanted = found.name.subject == named || named.is_context() && *context == named.context;
     decision.holds_if_behind = is_wanted || found.version.schema.references.is_empty();
     Ok(decision)
@@ -238,9 +246,13 @@ fn unknown(store: &Store, sought: String, may_be_new: bool) -> Refusal {
     Refusal::NoSchema { sought }
 }
 
-fn show_schema(request: &mut RegistryRequest<'_>, found: NamedVersion<'_>) -> Result<Decision, Refusal> {
+fn show_schema(
+    request: &mut RegistryRequest<'_>,
+    found: NamedVersion<'_>,
+    named: Option<&Context>,
+) -> Result<Decision, Refusal> {
     let text = text_of(request, found)?;
-    Ok(Decision::json(&shown(request, found, &text).schema_only()))
+    Ok(Decision::json(&shown(request, found, &text, named).schema_only()))
 }
 
 /// `None` if there are no versions. The refusal does not name them.

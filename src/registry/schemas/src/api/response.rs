@@ -156,10 +156,11 @@ impl<'a> Shown<'a> {
         Self { max_id, ..self }
     }
 
-    /// Each reference names its context, unless that is the default one. `context` is that of the version.
+    /// Each reference names its context, also the default one. `context` is that of the version.
     pub(super) fn with_qualified_references(mut self, context: &Context) -> Self {
         for reference in self.references.to_mut() {
-            reference.subject = reference.target(context).subject.to_string();
+            let Subject { context, name } = reference.target(context).subject;
+            reference.subject = format!(":{}:{name}", context.name());
         }
         self
     }

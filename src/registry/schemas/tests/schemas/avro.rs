@@ -288,3 +288,130 @@ fn avro_that_is_sent_as_json_schema_is_named() {
             .contains("strng")
     );
 }
+
+#[test]
+fn a_reference_to_a_subject_that_is_a_relative_path_is_decoded() {
+    let mut registry = Registry::default();
+    let city = |of: &str| body("AVRO", named("City", json!([field("name", of)])));
+    // The list of subjects with this prefix also has another subject, and another version.
+    registry.register("..%2Fcity", &city("int"));
+    registry.register("..%2Fcity", &city("long"));
+    registry.register("..%2Fcity.old", &city("boolean"));
+    let mut order = referring(
+        body("AVRO", named("Order", json!([field("to", "City")]))),
+        "City",
+        "../city",
+    );
+    order["references"][0]["version"] = json!(2);
+    let id = registry.register("orders", &order);
+    let above_an_int = [0x80, 0x80, 0x80, 0x80, 0x20];
+    assert_eq!(
+        decoded(&mut registry, &id, &above_an_int),
+        r#"{"to":{"name":4294967296}}"#
+    );
+}
+
+#[test]
+fn references_lead_to_their_own_context_however_the_schema_is_asked_for() {
+    let mut registry = Registry::default();
+    let money = |currency: &str| body("AVRO", named("Money", json!([field(currency, "int")])));
+    registry.register("money", &money("usd"));
+    registry.register(":.eu:money", &money("eur"));
+    let mut add = |subject: &str, name: &str, referred: &str| {
+        let schema = body("AVRO", named(name, json!([field("sum", "Money")])));
+        registry.send(
+            &format!("POST /subjects/{subject}/versions"),
+            &referring(schema, "Money", referred),
+        )
+    };
+    let abroad = add(":.eu:abroad", "Abroad", ":.:money");
+    let home = add("home", "Home", "money");
+    let local = add(":.eu:local", "Local", "money");
+    let by_guid = |added: &Value| format!("/schemas/guids/{}", added["guid"].as_str().expect("a GUID"));
+    for (target, referred) in [
+        (by_guid(&abroad), ":.:money"),
+        (format!("/contexts/.eu{}", by_guid(&abroad)), ":.:money"),
+        (format!("/contexts/.eu{}", by_guid(&home)), ":.:money"),
+        ("/contexts/.eu/subjects/:.:home/versions/1".to_owned(), ":.:money"),
+        (
+            "/subjects/:.eu:abroad/versions/1?referenceFormat=qualified".to_owned(),
+            ":.:money",
+        ),
+        (format!("/schemas/ids/{}?subject=local", local["id"]), ":.eu:money"),
+        ("/subjects/local/versions/latest".to_owned(), ":.eu:money"),
+        // A copy through the API needs the references as they are stored, for the GUID.
+        ("/subjects/:.eu:local/versions/1".to_owned(), "money"),
+    ] {
+        let found = registry.ask(&format!("GET {target}"));
+        assert_eq!(found["references"][0]["subject"], referred, "{target}");
+    }
+    let sent_back = registry.ask(&format!("GET {}", by_guid(&local)));
+    assert_eq!(
+        registry.send("POST /subjects/:.eu:local", &sent_back)["id"],
+        local["id"]
+    );
+}
+
+#[test]
+fn neither_an_alias_nor_normalization_gives_a_reference_another_type() {
+    let mut registry = Registry::default();
+    let money = |first: &str, second: &str| {
+        body(
+            "AVRO",
+            named("Money", json!([field(first, "int"), field(second, "int")])),
+        )
+    };
+    registry.register("money", &money("net", "tax"));
+    registry.register("price", &money("tax", "net"));
+    let with_money = |name: &str| body("AVRO", named(name, json!([field("sum", "Money")])));
+    let line = registry.register("line", &referring(with_money("Line"), "Money", "money"));
+
+    let references = json!([
+        { "name": "Money", "subject": "price", "version": 1 },
+        { "name": "Line", "subject": "line", "version": 1 },
+    ]);
+    let bill = with(with_money("Bill"), "references", references);
+    let bill = registry.send("POST /subjects/bill/versions?normalize=true", &bill);
+    assert_eq!(
+        decoded(&mut registry, &bill["id"], &[2, 4]),
+        r#"{"sum":{"tax":1,"net":2}}"#
+    );
+
+    registry.send("PUT /config/money", &json!({ "alias": "price" }));
+    assert_eq!(decoded(&mut registry, &line, &[2, 4]), r#"{"sum":{"net":1,"tax":2}}"#);
+    assert_eq!(registry.ask("GET /subjects/money/versions/latest")["subject"], "price");
+}
+
+#[test]
+fn a_refusal_names_the_line() {
+    let mut registry = Registry::default();
+    for (last, cause) in [
+        (
+            r#"{"name": "b", "type": ["null", "strng"]}"#,
+            "the type `shop.strng` is not defined",
+        ),
+        (
+            r#"{"name": "a", "type": "int"}"#,
+            "the record `shop.Line` has the field `a` twice",
+        ),
+        (
+            r#"{"name": "b", "type": "int", "default": "x"}"#,
+            "the field `b` of `shop.Line` has the type",
+        ),
+        (r#"{"name": "b-c", "type": "int"}"#, "`b-c` is not a valid name"),
+    ] {
+        let text = format!(
+            r#"// An order.
+            {{"type": "record", "name": "shop.Order", "fields": [
+              {{"name": "lines", "type": {{"type": "array", "items": {{"type": "record", "name": "Line", "fields": [
+                {{"name": "a", "type": "int"}},
+                {last}
+              ]}}}}}}
+            ]}}"#
+        );
+        for text in [text.clone(), format!("\u{feff}{}", text.replace('\n', "\r\n"))] {
+            let message = registry.reject("s", &body("AVRO", text), 42201);
+            assert!(message.contains(&format!("at line 5, {cause}")), "{message}");
+        }
+    }
+}

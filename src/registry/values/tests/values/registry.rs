@@ -23,9 +23,10 @@ fn a_subject_stays_one_segment_of_the_path() {
         (error, paths),
         (None, vec!["/schemas/ids/7".to_owned(), reference.to_owned()])
     );
-    for subject in ["..", "a/../../config"] {
+    for (subject, escaped) in [("..", ".."), ("a/../../config", "a%2F..%2F..%2Fconfig")] {
         let (error, paths) = follow(|_| Some(subject.to_owned()));
-        assert!(matches!(error, Some(SchemaError::Invalid { .. })) && paths.len() == 1);
+        let list = format!("/schemas?subjectPrefix={escaped}&deleted=true");
+        assert!(matches!(error, Some(SchemaError::Response { .. })) && paths[1..] == [list]);
     }
 }
 
