@@ -196,7 +196,7 @@ apicurio() {
 }
 
 java_clients() {
-  java_programs java tests/clients/programs/java/{Tools,Zombie}.java
+  java_programs java tests/clients/programs/java/{Overdue,Tools,Zombie}.java
   java_programs java/streams tests/clients/programs/java/streams/{Counts,SmokeDriver}.java
   jars java/broker
   jars java/spring

@@ -183,3 +183,12 @@ def test_a_zombie_is_fenced_and_only_committed_records_are_read(bootstrap, steps
         assert client.read(name, partition, committed=False).values == ["first", "aborted", "zombie", "last"]
     assert client.settled_offset(name, name) == 1
     client.close()
+
+
+@kafka_tools.needs_java
+def test_javas_commit_after_the_timeout_gets_the_error_that_streams_survives(broker):
+    client = Client(broker.bootstrap)
+    name = client.create(1, name=unique("overdue"))
+    assert "refused ProducerFencedException" in kafka_tools.run("Overdue", broker.bootstrap, name)
+    assert [client.read(name).values, client.read(name, committed=False).values] == [[], ["late"]]
+    client.close()

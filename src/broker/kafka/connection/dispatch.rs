@@ -10,7 +10,7 @@ use millrace_net::kafka::{
 };
 
 use super::watches::Watches;
-use super::workarounds;
+use super::workarounds::ClientLibrary;
 use crate::{
     commands,
     kafka::{
@@ -87,9 +87,9 @@ pub(super) fn start<'a>(
     held: RequestPermit,
     peer: &'a Peer,
     watches: &'a mut Watches,
-    is_librdkafka: bool,
+    library: ClientLibrary,
 ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
-    Box::pin(respond(service, request, held, peer, watches, is_librdkafka))
+    Box::pin(respond(service, request, held, peer, watches, library))
 }
 
 /// A list from the metadata, unless this node cannot know it.
@@ -143,7 +143,7 @@ async fn respond(
     held: RequestPermit,
     peer: &Peer,
     watches: &mut Watches,
-    is_librdkafka: bool,
+    library: ClientLibrary,
 ) -> Reply {
     let (api, version, id) = (request.api, request.version, request.correlation_id);
     // The client id keeps the memory of the whole request.
@@ -205,7 +205,7 @@ async fn respond(
             InitProducerId => h::init_producer_id::handle(service, version, peer.access.principal(), r).await,
             AddPartitionsToTxn => h::add_partitions_to_txn::handle(service, version, r).await,
             AddOffsetsToTxn => h::add_offsets_to_txn::handle(service, version, r).await,
-            EndTxn => end_transaction(service, version, r, is_librdkafka).await,
+            EndTxn => end_transaction(service, version, r, library).await,
             WriteTxnMarkers => h::write_txn_markers::handle(service, r).await,
             TxnOffsetCommit => h::txn_offset_commit::handle(service, version, peer.access.principal(), r).await,
             DescribeTransactions => h::describe_transactions::handle(service, r).await,
@@ -269,12 +269,10 @@ async fn end_transaction(
     service: &Rc<Service<impl NodePlatform>>,
     version: i16,
     request: EndTxnRequest,
-    is_librdkafka: bool,
+    library: ClientLibrary,
 ) -> EndTxnResponse {
-    let is_abort = !request.committed;
+    let is_commit = request.committed;
     let mut response = h::end_txn::handle(service, version, request).await;
-    if is_librdkafka && is_abort {
-        workarounds::forgive_empty_abort(&mut response);
-    }
+    library.forgive_end(is_commit, &mut response);
     response
 }

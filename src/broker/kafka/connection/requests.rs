@@ -27,7 +27,7 @@ use super::{
     responses::{ReplySlot, Responses},
     slow_requests::Stages,
     watches::Watches,
-    workarounds::Workarounds,
+    workarounds::{ClientLibrary, Workarounds},
 };
 use crate::{
     kafka::{
@@ -323,7 +323,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
                 body
             ));
             let mut prepared = self.peer.quotas.timed(service, preparing).await;
-            if self.workarounds.is_librdkafka() {
+            if self.workarounds.library() == ClientLibrary::Librdkafka {
                 prepared.forgive_reused_sequences();
             }
             stages.check(context.host.turn_time());
@@ -346,11 +346,11 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
                     expires.saturating_duration_since(context.host.turn_time()),
                 );
             }
-            let is_librdkafka = self.workarounds.is_librdkafka();
+            let library = self.workarounds.library();
             let topics = RequestTopics::of_body(&request.body);
             let handling = match api {
                 Api::Subscribe | Api::GrantCredit => pushes::handle(service, self.responses, request, held, self.peer),
-                _ => dispatch::start(service, request, held, self.peer, &mut self.watches, is_librdkafka),
+                _ => dispatch::start(service, request, held, self.peer, &mut self.watches, library),
             };
             let reply = self.peer.quotas.timed(service, handling).await;
             stages.finish(context.now(), service, api, &self.peer.meter, || topics);

@@ -1,5 +1,5 @@
-//! Avoids three bugs of librdkafka (kernel-notes.md#librdkafkas-coordinators). Clients that name
-//! other software in ApiVersions are not affected.
+//! Avoids three bugs of librdkafka (kernel-notes.md#librdkafkas-coordinators), and one of Kafka Streams.
+//! Clients that name other software in ApiVersions are not affected.
 //!
 //! **Heartbeats.** librdkafka takes a response's interval as the timeout of its next heartbeat.
 //! After an interval below the round trip it sees no response again, and so no longer interval. The
@@ -15,6 +15,10 @@
 //! transaction that the coordinator has not begun, or reuses sequence numbers that the log has, and
 //! takes Kafka's error for either as fatal. It gets errors instead after which it asks for a new
 //! epoch.
+//!
+//! **Late commits.** Under version 2 of the protocol, the commit of a transaction that has timed out
+//! gets INVALID_TXN_STATE, after which the Rust client goes on with a new epoch. Kafka Streams shuts
+//! down instead. So Java's client gets PRODUCER_FENCED, as under version 1, and Streams rebalances.
 
 use std::{
     net::SocketAddr,
@@ -44,6 +48,37 @@ const COORDINATOR_CACHED: Duration = Duration::from_secs(15 * 60);
 /// Shorter round trips fit in any interval that a coordinator shortens, and are not stored.
 const ROUND_TRIP_MIN: Duration = Duration::from_millis(100);
 
+/// The library that a client has named in ApiVersions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ClientLibrary {
+    /// Also through one of its bindings.
+    Librdkafka,
+    Java,
+    Other,
+}
+
+impl ClientLibrary {
+    fn named(software: &str) -> Self {
+        match software {
+            "apache-kafka-java" => Self::Java,
+            _ if software.contains("rdkafka") || software.starts_with("confluent-kafka") => Self::Librdkafka,
+            _ => Self::Other,
+        }
+    }
+
+    /// Changes the response to librdkafka's abort of a transaction that has not begun, and to Java's late commit.
+    pub(super) fn forgive_end(self, is_commit: bool, response: &mut EndTxnResponse) {
+        if response.error_code == ResponseError::InvalidTxnState.code() {
+            let error = match (self, is_commit) {
+                (Self::Librdkafka, false) => ResponseError::InvalidProducerIdMapping,
+                (Self::Java, true) => ResponseError::ProducerFenced,
+                _ => return,
+            };
+            response.error_code = error.code();
+        }
+    }
+}
+
 /// An AddOffsetsToTxn request whose transaction has not ended.
 #[derive(Clone)]
 struct AddedOffsets {
@@ -57,7 +92,7 @@ struct AddedOffsets {
 pub(super) struct Workarounds<'a, P: NodePlatform> {
     service: &'a Rc<Service<P>>,
     address: SocketAddr,
-    is_librdkafka: bool,
+    library: ClientLibrary,
     /// When ApiVersions arrived. The next request clears it.
     greeted: Option<Instant>,
     added: Option<AddedOffsets>,
@@ -68,14 +103,14 @@ impl<'a, P: NodePlatform> Workarounds<'a, P> {
         Self {
             service,
             address,
-            is_librdkafka: false,
+            library: ClientLibrary::Other,
             greeted: None,
             added: None,
         }
     }
 
-    pub(super) fn is_librdkafka(&self) -> bool {
-        self.is_librdkafka
+    pub(super) fn library(&self) -> ClientLibrary {
+        self.library
     }
 
     /// Records what the workarounds need to know about a request.
@@ -86,10 +121,12 @@ impl<'a, P: NodePlatform> Workarounds<'a, P> {
             (self.service.connections.round_trips.borrow_mut()).insert(self.address, round_trip);
         }
         match request {
-            Body::ApiVersions(request) if is_librdkafka(&request.client_software_name) => {
-                (self.is_librdkafka, self.greeted) = (true, Some(self.service.context.now()));
+            // Old versions of the request name none.
+            Body::ApiVersions(request) if !request.client_software_name.is_empty() => {
+                self.library = ClientLibrary::named(&request.client_software_name);
+                self.greeted = (self.library == ClientLibrary::Librdkafka).then(|| self.service.context.now());
             }
-            Body::AddOffsetsToTxn(request) if self.is_librdkafka => {
+            Body::AddOffsetsToTxn(request) if self.library == ClientLibrary::Librdkafka => {
                 self.added = Some(AddedOffsets {
                     user: peer.access.principal(),
                     transactional_id: Arc::from(&*request.transactional_id),
@@ -115,18 +152,6 @@ impl<P: NodePlatform> Drop for Workarounds<'_, P> {
     fn drop(&mut self) {
         self.service.connections.round_trips.borrow_mut().remove(&self.address);
     }
-}
-
-/// Changes the response to librdkafka's abort of a transaction that has not begun.
-pub(super) fn forgive_empty_abort(response: &mut EndTxnResponse) {
-    if response.error_code == ResponseError::InvalidTxnState.code() {
-        response.error_code = ResponseError::InvalidProducerIdMapping.code();
-    }
-}
-
-/// Whether a `client.software.name` is that of librdkafka or of one of its bindings.
-fn is_librdkafka(software: &str) -> bool {
-    software.contains("rdkafka") || software.starts_with("confluent-kafka")
 }
 
 async fn wait_stalled(service: &Rc<Service<impl NodePlatform>>, peer: SocketAddr, added: &AddedOffsets) {
