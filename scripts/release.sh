@@ -6,7 +6,7 @@ usage() {
 usage: scripts/release.sh [--program FILE] [--to FOLDER]
 
 Builds the broker with scripts/release/pgo-build.sh, runs the client tests against it, and writes these
-files into FOLDER, by default target/dist. That takes about an hour on two cores.
+files into FOLDER, by default target/dist. That takes one to two hours on two cores.
 
   millrace-VERSION-linux-MACHINE.tar.gz   the programs, manual pages and completions, for /usr/local
   millrace_VERSION_ARCHITECTURE.deb       the Debian package of scripts/release/package-deb.sh
