@@ -224,7 +224,8 @@ impl<G: FnMut(&str) -> Result<Option<Vec<u8>>, String>> Loading<G> {
         if self.bytes > RESPONSES_BYTES_MAX {
             return Err(SchemaError::TooLong);
         }
-        serde_json::from_slice(&body).map_err(|error| SchemaError::Response { reason: quoted(error) })
+        let parsed = serde_json::from_slice(&body).map_err(|error| SchemaError::Response { reason: quoted(error) })?;
+        Ok(Some(parsed))
     }
 
     fn counted(&mut self, response: Response) -> Result<Response, SchemaError> {

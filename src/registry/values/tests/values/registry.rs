@@ -69,6 +69,7 @@ fn other_responses_are_refused_in_few_words() {
     let refusal =
         |body: String| load(None, SchemaId::Number(7), |_| Ok(Some(body.clone().into()))).expect_err("no schema");
     assert!(matches!(refusal("<html>".into()), SchemaError::Response { .. }));
+    assert!(matches!(refusal("null".into()), SchemaError::Response { .. }));
     let unknown = refusal(json!({ "schema": "", "schemaType": "X".repeat(100_000) }).to_string());
     assert!(unknown.to_string().len() < 400, "{unknown}");
 }
