@@ -23,7 +23,7 @@ use super::{
 };
 use crate::{
     node::{self, TOPIC_NAME},
-    plan::Plan,
+    plan::{self, Plan},
     real_clients::sockets::Proxy,
     requests::{self, PRODUCE},
     startup::{FIRST_PORT, HOST},
@@ -98,6 +98,10 @@ fn delete_orders(sites: &mut Sites) -> Checked {
 
 /// Two single nodes with the sizes of real ones. The source has the topic of [`ORDERS`], and the copy one of its own.
 fn single_nodes(partitions: u32) -> Checked<Sites> {
+    single_nodes_with(partitions, |copy| copy)
+}
+
+fn single_nodes_with(partitions: u32, change_copy: fn(Plan) -> Plan) -> Checked<Sites> {
     let roomy = |seed| {
         let mut plan = Plan::new(seed).with_nodes(1).set("memory", MEMORY);
         (plan.shards, plan.buffers.answers) = (1, 64 << 20);
@@ -112,7 +116,7 @@ fn single_nodes(partitions: u32) -> Checked<Sites> {
     };
     let source = roomy(1).set("fetch.max.bytes", 32 << 20);
     let copy = sites::standby(roomy(2), &source).set("default.replication.factor", 1);
-    let mut sites = Sites::new(source, copy.with(on_one_node(30, "own", 1)))?;
+    let mut sites = Sites::new(source, change_copy(copy).with(on_one_node(30, "own", 1)))?;
     add_orders(&mut sites, FIRST_ID, partitions)?;
     Ok(sites)
 }
@@ -233,6 +237,24 @@ fn a_distant_source_is_copied_nearly_as_fast_within_the_share_of_memory() -> Che
 fn a_catch_up_writes_small_pieces_beside_a_producer() -> Checked {
     assert!(catch_up(500, 70, true)?.uncommitted_bytes <= 256 << 10);
     Ok(())
+}
+
+#[test]
+fn a_backlog_of_tiny_batches_stays_within_the_memory_of_the_copy() -> Checked {
+    // All fit one response, and take over four times their length in memory.
+    const BATCHES: usize = 6_000;
+    let mut sites = single_nodes_with(1, |copy| Plan {
+        storage: plan::storage(1),
+        checks_memory: true,
+        ..copy
+    })?;
+    for _ in 0..BATCHES / 1_000 {
+        fill(&mut sites, ORDERS, 1_000, Vec::new())?;
+    }
+    let member = sites.copy.wire.cluster.member(0).ok_or("the node runs")?;
+    member.context.host.set_disk_latency(Duration::from_millis(20));
+    sites.run(create(None))?;
+    await_copy(&mut sites, BATCHES)
 }
 
 #[test]

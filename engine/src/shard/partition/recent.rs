@@ -51,9 +51,14 @@ pub(crate) enum Eviction {
 }
 
 impl RecentBatches {
-    /// Memory that a batch takes here. A large one has whole blocks.
+    /// Memory that a batch takes here.
     pub(crate) fn size_of(batch: &Batch) -> usize {
-        match batch.payload.len() {
+        Self::size_for(batch.payload.len())
+    }
+
+    /// Memory that a batch with a payload of this length takes here. A large one has whole blocks.
+    pub(crate) fn size_for(payload_len: usize) -> usize {
+        match payload_len {
             len @ ..=COPIED_PAYLOAD_BYTES_MAX => len + OVERHEAD,
             len => len.next_multiple_of(BLOCK as usize) + OVERHEAD,
         }

@@ -13,6 +13,7 @@ use crate::{
     log::producer_state::PRODUCERS_MAX,
     shard::{
         Shard,
+        partition::RecentBatches,
         writing::append::{AppendSource, Appended},
     },
     sync::Permit,
@@ -64,6 +65,12 @@ impl FetchedBatch {
             marker,
             payload: records.split_to(len),
         }))
+    }
+
+    /// Memory that a batch of `len` bytes takes once it is appended, with a gap before it.
+    #[must_use]
+    pub fn memory_for(len: usize) -> usize {
+        RecentBatches::size_for(len) + RecentBatches::size_for(0)
     }
 
     /// Its first offset.

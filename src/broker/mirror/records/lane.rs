@@ -299,6 +299,12 @@ impl<P: NodePlatform> Lane<P> {
         }
     }
 
+    /// A shard admits an append of any size into its empty queue, so each piece must fit that queue.
+    fn cut(&self, records: Bytes) -> Vec<Piece> {
+        let [queue, ..] = self.mirrors.context.engine.memory();
+        pieces::cut(records, self.piece_bytes(), queue.limit as usize)
+    }
+
     /// Writes the previous response, and fetches meanwhile.
     async fn round(&self, link: &Link, source: &Source, pipeline: &mut Pipeline) {
         let (context, limit) = (&self.mirrors.context, self.response_bytes_max(link));
@@ -425,8 +431,8 @@ impl<P: NodePlatform> Lane<P> {
         let records = data.records.clone().filter(|records| !records.is_empty());
         let has_moved_up = asked.position.skips() || asked.is_placed && asked.position.end > Offset(0);
         let needs_proof = version < source::FETCH_BY_ID && (records.is_some() || has_moved_up);
-        let pieces = (data.error_code == 0 && (needs_proof || records.is_some()))
-            .then(|| pieces::cut(records.unwrap_or_default(), self.piece_bytes()));
+        let pieces =
+            (data.error_code == 0 && (needs_proof || records.is_some())).then(|| self.cut(records.unwrap_or_default()));
         let Some(pieces) = pieces.filter(|pieces| needs_proof || pieces.iter().any(|piece| piece.end.is_some())) else {
             let taken = self.take(link, &asked, &data, asked_ms).await;
             self.finish(&asked, taken.map(drop));
@@ -476,7 +482,7 @@ impl<P: NodePlatform> Lane<P> {
         uncommitted: &mut Uncommitted,
     ) -> Result<(), MirrorError> {
         // A producer may have begun since the pieces were cut.
-        let recut = (pieces.drain(..)).flat_map(|piece| pieces::cut(piece.records, self.piece_bytes()));
+        let recut = (pieces.drain(..)).flat_map(|piece| self.cut(piece.records));
         for (index, Piece { records, end }) in recut.enumerate() {
             if index > 0 || uncommitted.bytes + records.len() > self.piece_bytes() {
                 self.commit(uncommitted).await;

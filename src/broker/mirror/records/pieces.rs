@@ -2,7 +2,7 @@
 //! topics wait for no more than a piece. Only the batches' headers are read. Does no I/O.
 
 use bytes::Bytes;
-use millrace_engine::{Offset, kafka_batch};
+use millrace_engine::{Offset, kafka_batch, shard::FetchedBatch};
 
 /// Bytes of a batch before those that its length counts, and where its leader epoch and its magic are.
 const PREFIX_BYTES: usize = 12;
@@ -36,16 +36,22 @@ fn first_batch(bytes: &[u8], from: Offset) -> Option<(usize, End)> {
     is_sound.then_some((len, End { offset, epoch }))
 }
 
-/// At least one piece, each of at most `bytes_max` or one batch. The last one also has what follows the last
-/// whole batch.
-pub(super) fn cut(mut records: Bytes, bytes_max: usize) -> Vec<Piece> {
-    let (mut pieces, mut len, mut end) = (Vec::new(), 0, None::<End>);
+/// At least one piece. Each has at most `bytes_max` and takes at most `memory_max` once it is appended, or is one
+/// batch. The last one also has what follows the last whole batch.
+pub(super) fn cut(mut records: Bytes, bytes_max: usize, memory_max: usize) -> Vec<Piece> {
+    let mut pieces = Vec::new();
+    let mut end = None::<End>;
+    let (mut len, mut memory) = (0, 0);
     while let Some((batch_len, batch_end)) = first_batch(&records[len..], end.map_or(Offset(0), |end| end.offset)) {
-        if len > 0 && len + batch_len > bytes_max {
-            let records = records.split_to(std::mem::take(&mut len));
+        let batch_memory = FetchedBatch::memory_for(batch_len);
+        if len > 0 && (len + batch_len > bytes_max || memory + batch_memory > memory_max) {
+            let records = records.split_to(len);
             pieces.push(Piece { records, end });
+            (len, memory) = (0, 0);
         }
-        (len, end) = (len + batch_len, Some(batch_end));
+        len += batch_len;
+        memory += batch_memory;
+        end = Some(batch_end);
     }
     pieces.push(Piece { records, end });
     pieces
@@ -65,7 +71,7 @@ mod tests {
     }
 
     fn lengths_and_ends(bytes: &[u8], bytes_max: usize) -> Vec<(usize, Option<i64>)> {
-        let pieces = cut(Bytes::copy_from_slice(bytes), bytes_max);
+        let pieces = cut(Bytes::copy_from_slice(bytes), bytes_max, usize::MAX);
         Vec::from_iter(pieces.iter().map(|p| (p.records.len(), p.end.map(|end| end.offset.0))))
     }
 
@@ -80,6 +86,14 @@ mod tests {
         assert_eq!(lengths_and_ends(&bytes[..2 * len], 1), [(len, Some(1)), (len, Some(2))]);
         assert_eq!(lengths_and_ends(&bytes[..9], 1), [(9, None)]);
         assert_eq!(lengths_and_ends(&[], 1), [(0, None)]);
+    }
+
+    #[test]
+    fn a_piece_ends_where_its_memory_would_pass_the_limit() {
+        let (bytes, len) = batches(&[0, 1, 2, 3, 4]);
+        let pieces = cut(bytes.into(), usize::MAX, 3 * FetchedBatch::memory_for(len) - 1);
+        let batches = Vec::from_iter(pieces.iter().map(|piece| piece.records.len() / len));
+        assert_eq!(batches, [2, 2, 1]);
     }
 
     #[test]
