@@ -225,10 +225,17 @@ async fn carry_out<P: Platform>(
             (to_its_end(&replication.context, slot, turn, restarting).await).map_err(|e| e.to_string())?;
             Ok(Some(log_ends()))
         }
-        Decision::Append => append(replication, outbox, slot, request, batches)
-            .await
-            .map_err(|e| e.to_string()),
+        Decision::Append => {
+            let appended = append(replication, slot, request, batches).await;
+            let Some(end) = appended.map_err(|e| e.to_string())? else {
+                return Ok(Some(FollowerStatus::Stale));
+            };
+            answer_when_durable(replication, outbox, slot, request, end);
+            Ok(None)
+        }
         Decision::RestartAndAppend { at } => {
+            let mut rest = batches;
+            let batches = engine.take_fitting(&mut rest);
             let bytes = batches.iter().map(|b| b.payload.len()).sum();
             let permit = engine.admit_for(slot.key.topic, bytes).await;
             let key = slot.key;
@@ -240,6 +247,13 @@ async fn carry_out<P: Platform>(
                 engine.append_replicated(key, batches, permit)
             };
             (to_its_end(&replication.context, slot, turn, beginning).await).map_err(|e| e.to_string())?;
+            if !rest.is_empty()
+                && (append(replication, slot, request, rest).await)
+                    .map_err(|e| e.to_string())?
+                    .is_none()
+            {
+                return Ok(Some(FollowerStatus::Stale));
+            }
             Ok(Some(log_ends()))
         }
     }
@@ -430,30 +444,31 @@ fn follow_log_start<P: Platform>(
     });
 }
 
+/// Returns the new log end, or `None` if another leader was elected while the batches waited for room.
 async fn append<P: Platform>(
     replication: &Rc<Replication<P>>,
-    outbox: &Rc<Outbox>,
     slot: &Rc<Slot>,
     request: &Request,
-    batches: Vec<Batch>,
-) -> Result<Option<FollowerStatus>, AppendError> {
-    let bytes = batches.iter().map(|b| b.payload.len()).sum();
-    let permit = replication.context.engine.admit_for(slot.key.topic, bytes).await;
-    // Another leader may have been elected meanwhile.
-    if slot.replica().epoch() != request.epoch {
-        return Ok(Some(FollowerStatus::Stale));
+    mut batches: Vec<Batch>,
+) -> Result<Option<Offset>, AppendError> {
+    let engine = &replication.context.engine;
+    loop {
+        let part = engine.take_fitting(&mut batches);
+        let bytes = part.iter().map(|b| b.payload.len()).sum();
+        let permit = engine.admit_for(slot.key.topic, bytes).await;
+        if slot.replica().epoch() != request.epoch {
+            return Ok(None);
+        }
+        // First, because the disk may be full.
+        follow_log_start(replication, slot, request, None);
+        let end = engine.append_replicated(slot.key, part, permit)?;
+        if replication.context.write_guard(&slot.key.topic).is_none() {
+            replication.followed_bytes.update(|sum| sum + bytes as u64);
+        }
+        if batches.is_empty() {
+            return Ok(Some(end));
+        }
     }
-    // First, because the disk may be full.
-    follow_log_start(replication, slot, request, None);
-    let end = replication
-        .context
-        .engine
-        .append_replicated(slot.key, batches, permit)?;
-    if replication.context.write_guard(&slot.key.topic).is_none() {
-        replication.followed_bytes.update(|sum| sum + bytes as u64);
-    }
-    answer_when_durable(replication, outbox, slot, request, end);
-    Ok(None)
 }
 
 /// Responds to a request once everything below `end` is durable. Requests that arrive together share a task.

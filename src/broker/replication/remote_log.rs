@@ -439,6 +439,8 @@ async fn refill<P: Platform>(
     let keeps_epochs = catalog.role == Role::Backup && status.log_end < catalog.end;
     let mut runs: Vec<(LeaderEpoch, Vec<FetchedBatch>)> = Vec::new();
     let mut latest = slot.partition.with_state(latest_epoch);
+    let [queue, ..] = engine.memory();
+    let mut run_memory = 0;
     while let Some(batch) = FetchedBatch::take(&mut bytes)? {
         // An earlier leader may have replicated a part of the chunk.
         if batch.end_offset() <= status.log_end.max(catalog.start) || batch.base_offset() >= end {
@@ -457,9 +459,14 @@ async fn refill<P: Platform>(
         }
         latest = latest.max(stored.map(|stored| stored.epoch));
         let epoch = latest.filter(|_| keeps_epochs).unwrap_or(epoch);
-        match runs.last_mut().filter(|(of_run, _)| *of_run == epoch) {
+        let memory = FetchedBatch::memory_for(batch.payload().len()) as u64;
+        run_memory += memory;
+        match (runs.last_mut()).filter(|(of_run, _)| *of_run == epoch && run_memory <= queue.limit) {
             Some((_, batches)) => batches.push(batch),
-            None => runs.push((epoch, vec![batch])),
+            None => {
+                runs.push((epoch, vec![batch]));
+                run_memory = memory;
+            }
         }
     }
     let first = runs.first().map_or(end - 1, |(_, batches)| batches[0].base_offset());

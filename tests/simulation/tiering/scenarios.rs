@@ -329,11 +329,19 @@ impl Script {
 
     /// Writes each of these keys, with its number as the value.
     pub(super) fn set(&mut self, keys: std::ops::Range<u64>) -> Outcome {
+        self.set_within(keys, usize::MAX)
+    }
+
+    fn set_within(&mut self, keys: std::ops::Range<u64>, value_bytes_max: usize) -> Outcome {
         let wire = Rc::clone(&self.stage.wire);
         self.stage.finish("keys are written", async move {
             for key in keys {
                 let mut record = clients::record(&wire, key);
                 record.key = Some(Bytes::copy_from_slice(&key.to_le_bytes()));
+                record
+                    .value
+                    .iter_mut()
+                    .for_each(|value| value.truncate(value_bytes_max));
                 let batch = kafka_batch::build(&[record], (-1, -1, -1));
                 while !matches!(clients::send(&wire, STATE, &batch).await, Some(Ok(_))) {
                     wire.sleep(15).await;
@@ -401,6 +409,34 @@ fn an_unclean_leader_of_a_compacted_partition_refills_its_log_from_the_backup() 
             script.check_keys(0..70)
         });
     }
+}
+
+#[test]
+fn a_refill_with_tiny_batches_stays_within_the_memory_of_its_shard() {
+    expect(|| {
+        let mut plan = Plan::new(1).tiered();
+        plan.checks_memory = true;
+        let mut script = Script::with_state(
+            plan,
+            &[("segment.bytes", "4194304"), ("remote.storage.backup", "false")],
+        )?;
+        script.stage.world.kill(1);
+        for thousand in 0..3 {
+            script.set_within(thousand * 1_000..(thousand + 1) * 1_000, size_of::<u64>())?;
+        }
+        // The backup begins only now, so that one chunk has all batches.
+        (script.stage).apply(0, settings("state", &[("remote.storage.backup", "true")]))?;
+        script.check_keys(0..3_000)?;
+        script.stage.world.kill(0);
+        script.stage.world.start(1);
+        script.until("the node runs", |script| script.cluster.serving(1).is_some())?;
+        // The memory is checked only now and then.
+        for shard in script.cluster.shards(1) {
+            shard.context.host.set_disk_latency(Duration::from_millis(20));
+        }
+        script.elect_unclean(1)?;
+        script.check_keys(0..3_000)
+    });
 }
 
 #[test]

@@ -28,7 +28,7 @@ use crate::{
     segment::{Missing, SegmentName, index_path, segment_path},
     shard::{
         Shard,
-        partition::{Partition, SegmentSnapshot},
+        partition::{Partition, RecentBatches, SegmentSnapshot},
         reading::{
             read::Room,
             segment_walk::{Walk, WalkItem},
@@ -132,6 +132,22 @@ impl<H: Host> Shard<H> {
             other => other?,
         }
         Ok(batches)
+    }
+
+    /// Takes as many of the first batches as fit the queue of appends, and at least one. An empty queue admits an
+    /// append of any size, and tiny batches take several times their length in memory.
+    #[must_use]
+    pub fn take_fitting(&self, batches: &mut Vec<Batch>) -> Vec<Batch> {
+        let mut memory = 0;
+        let fitting = batches.iter().take_while(|batch| {
+            memory += RecentBatches::size_of(batch) as u64;
+            memory <= self.0.config.queue_bytes
+        });
+        let count = fitting.count().max(1);
+        match count < batches.len() {
+            true => batches.drain(..count).collect(),
+            false => std::mem::take(batches),
+        }
     }
 
     /// Appends a leader's batches under its offsets and epochs; the first must begin at the log

@@ -14,7 +14,7 @@ use crate::{
     requests::{self, PRODUCE},
     scenarios::{
         Scene,
-        steps::{first_partition, to_leader, topic_on},
+        steps::{first_partition, reassign, to_leader, topic_on, wait_for_isr},
     },
 };
 
@@ -105,4 +105,15 @@ fn what_is_held_stays_within_the_limit_beside_deleted_topics() {
         scene.stage.apply(0, topics::delete(busy.topic)).expect("a change");
         check(scene, &pool);
     }
+}
+
+#[test]
+fn a_follower_that_catches_up_with_tiny_batches_stays_within_the_limit() {
+    let mut plan = Plan::one_shard().with(topic_on(QUIET, "quiet", &[0], &[]));
+    plan.checks_memory = true;
+    let scene = &mut Scene::new(plan);
+    // All fit one frame, and take over four times their length in memory.
+    (0..3_500).for_each(|_| write(scene, QUIET, 0));
+    reassign(scene, QUIET, &[0, 1]);
+    wait_for_isr(scene, QUIET, 2);
 }
