@@ -115,6 +115,38 @@ fn chunks_that_no_batch_holds_stop_counting() {
         host.sleep(Duration::from_millis(50)).await;
         assert!(counted_bytes(&shard) < 1_100_000, "{}", counted_bytes(&shard));
         shard.remove_partition(&key(QUIET), false);
+        host.sleep(Duration::from_millis(1)).await;
+        assert_eq!(counted_bytes(&shard), 0);
+    })
+    .expect("ends");
+}
+
+#[test]
+fn the_batches_of_removed_partitions_count_until_they_are_freed() {
+    let pool = SimPool::start();
+    let host = SimHost::new();
+    host.run(async {
+        let shard = open(&host, 64 << 20).await;
+        for (partition, chunks) in [(1, 24), (2, 32)] {
+            shard.add_partition(LogState::new(key(partition)), LARGE);
+            for _ in 0..chunks {
+                fill_chunk(&shard, partition).await;
+            }
+        }
+        shard.flush_all().await.expect("healthy");
+        // The second is freed first, and is more than half of all.
+        shard.remove_partition(&key(2), false);
+        host.sleep(Duration::from_millis(5)).await;
+        shard.remove_partition(&key(1), false);
+        for _ in 0..20 {
+            let held = pool.held_bytes();
+            let counted = counted_bytes(&shard);
+            assert!(
+                held <= counted + SLACK_BYTES,
+                "{held} bytes are held, {counted} counted"
+            );
+            host.sleep(Duration::from_millis(1)).await;
+        }
         assert_eq!(counted_bytes(&shard), 0);
     })
     .expect("ends");

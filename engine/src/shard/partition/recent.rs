@@ -186,18 +186,13 @@ impl RecentBatches {
         }
     }
 
-    /// Frees the batches below `until`, which are in their segments, until they are `enough` bytes.
+    /// Frees the batches below `until`, whether they are in their segments or not, until they are `enough` bytes.
     /// Returns the bytes freed.
     pub(crate) fn evict_below(&mut self, until: Offset, enough: usize) -> usize {
         let mut freed = 0;
         while freed < enough && self.start().is_some_and(|start| start < until) {
-            freed += self.pop_first().unwrap_or(0);
+            freed += self.0.pop_front().map_or(0, |first| Self::size_of(&first.batch));
         }
         freed
-    }
-
-    /// Frees the first batch, whether it is in its segment or not; returns its size.
-    pub(crate) fn pop_first(&mut self) -> Option<usize> {
-        self.0.pop_front().map(|e| Self::size_of(&e.batch))
     }
 }

@@ -48,6 +48,8 @@ use crate::{
 
 /// How long background work that never waits leaves the thread to others, now and then.
 pub(super) const PAUSE: Duration = Duration::from_millis(1);
+/// Bytes of memory given back before other tasks have their turn: the kernel takes 80 us for a MiB.
+pub(super) const FREED_AT_ONCE: usize = 1 << 20;
 
 /// Counters of a shard since it was opened.
 #[derive(Default, Debug)]

@@ -12,6 +12,7 @@
 //!
 //! - The bytes of a dropped batch count for as long as an older batch may hold them.
 //! - The count is the sum of the entries.
+//! - No sweep runs while the batches of a removed partition are being freed.
 //! - While there is an overflow, a pass of write-back runs or is wanted.
 
 use std::{
@@ -26,6 +27,7 @@ use crate::{
     shard::{
         Shard,
         partition::{Eviction, Partition, RecentBatches},
+        state::{FREED_AT_ONCE, PAUSE},
     },
     sync::Permit,
     types::Offset,
@@ -86,6 +88,10 @@ pub(in crate::shard) struct RecentMemory {
     /// The batches that were cleaned or removed with their partition since the last sweep.
     dropped_count: Cell<usize>,
     dropped_bytes: Cell<usize>,
+    /// Removed partitions whose batches are still being freed. A sweep would take those for gone.
+    freeing: Cell<usize>,
+    /// Whether an offline partition was removed since the last sweep of the stranded batches.
+    has_dropped_stranded: Cell<bool>,
 }
 
 impl RecentMemory {
@@ -99,6 +105,8 @@ impl RecentMemory {
             overflow: RefCell::new(overflow),
             dropped_count: Cell::new(0),
             dropped_bytes: Cell::new(0),
+            freeing: Cell::new(0),
+            has_dropped_stranded: Cell::new(false),
         }
     }
 
@@ -126,9 +134,15 @@ impl RecentMemory {
 
     /// Notes that recent batches were cleaned, or removed with their partition. Their entries are
     /// swept once they are more than half of all, by number or by bytes.
-    pub(in crate::shard) fn note_dropped(&self, count: usize, bytes: usize) {
+    fn note_dropped(&self, count: usize, bytes: usize) {
         self.dropped_count.update(|sum| sum + count);
         self.dropped_bytes.update(|sum| sum + bytes);
+        if self.freeing.get() > 0 {
+            return;
+        }
+        if self.has_dropped_stranded.take() {
+            self.stranded_bytes.set(self.sweep(&mut self.stranded.borrow_mut()));
+        }
         let mut order = self.order.borrow_mut();
         if self.dropped_count.get() > order.len() / 2 || self.dropped_bytes.get() > self.bytes() / 2 {
             let kept_bytes = self.sweep(&mut order);
@@ -138,20 +152,10 @@ impl RecentMemory {
         }
     }
 
-    /// Takes the batches of a partition that is about to be removed. Their bytes are to be
-    /// [noted](Self::note_dropped) as they are dropped.
-    pub(in crate::shard) fn take_all(&self, partition: &Partition) -> RecentBatches {
-        let batches = partition.recent.take();
-        if partition.check_healthy().is_err() {
-            self.stranded_bytes.set(self.sweep(&mut self.stranded.borrow_mut()));
-        }
-        self.note_dropped(batches.len(), 0);
-        batches
-    }
-
     /// Removes the entries of dropped batches, and counts only what the others may hold of them.
     /// Returns what the others hold.
     fn sweep(&self, entries: &mut PagedDeque<AppendedBatch>) -> usize {
+        assert_eq!(self.freeing.get(), 0, "batches that are being freed still count");
         let mut kept = PagedDeque::<AppendedBatch>::default();
         let mut kept_bytes = 0;
         while let Some(entry) = entries.pop_front() {
@@ -179,6 +183,30 @@ impl<H: Host> Shard<H> {
         // Memory may never reach its limit, at which their entries would be dropped.
         self.0.recent.note_dropped(count, bytes);
         bytes
+    }
+
+    /// Takes the batches of a partition that is about to be removed, and frees them a few at a time.
+    pub(in crate::shard) fn free_recent(&self, partition: &Partition) {
+        let mut batches = partition.recent.take();
+        let count = batches.len();
+        if count == 0 {
+            return;
+        }
+        let memory = &self.0.recent;
+        memory.freeing.update(|partitions| partitions + 1);
+        if partition.check_healthy().is_err() {
+            memory.has_dropped_stranded.set(true);
+        }
+        let shard = self.clone();
+        self.0.host.spawn_background(async move {
+            let mut bytes = batches.evict_below(Offset::MAX, FREED_AT_ONCE);
+            while batches.len() > 0 {
+                shard.0.host.sleep(PAUSE).await;
+                bytes += batches.evict_below(Offset::MAX, FREED_AT_ONCE);
+            }
+            shard.0.recent.freeing.update(|partitions| partitions - 1);
+            shard.0.recent.note_dropped(count, bytes);
+        });
     }
 
     /// Drops the oldest batches while memory is over its limit; asks for write-back where the

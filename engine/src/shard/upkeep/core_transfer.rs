@@ -28,16 +28,9 @@ use crate::{
     format::batch::{BatchHeader, RecordKind},
     host::Host,
     log::{LogConfig, LogState, ProducerStates},
-    shard::{
-        Shard,
-        partition::Partition,
-        state::{Completion, PAUSE},
-    },
+    shard::{Shard, partition::Partition, state::Completion},
     types::PartitionKey,
 };
-
-/// Bytes of memory given back before other tasks have their turn: the kernel takes 80 us for a MiB.
-const FREED_AT_ONCE: usize = 1 << 20;
 
 impl<H: Host> Shard<H> {
     /// From here on the log takes no appends, truncations or new log starts. What was appended
@@ -160,22 +153,10 @@ impl<H: Host> Shard<H> {
     /// Removes a partition from memory; its files stay.
     pub(super) fn detach(&self, key: &PartitionKey) -> Option<Rc<Partition>> {
         let partition = self.0.partitions.borrow_mut().remove(key)?;
-        let mut recent = self.0.recent.take_all(&partition);
+        self.free_recent(&partition);
         partition.set_removed();
         self.forget_files(*key);
         (self.0.producers.borrow_mut()).count(&partition, &ProducerStates::default());
-        let shard = self.clone();
-        self.0.host.spawn_background(async move {
-            let mut freed = 0;
-            while let Some(bytes) = recent.pop_first() {
-                shard.0.recent.note_dropped(0, bytes);
-                freed += bytes;
-                if freed >= FREED_AT_ONCE {
-                    freed = 0;
-                    shard.0.host.sleep(PAUSE).await;
-                }
-            }
-        });
         Some(partition)
     }
 }

@@ -25,12 +25,12 @@ use crate::{
     late_writes,
     log::cleaning::{CleaningProgress, Swap},
     segment::{self, SegmentFileKind, SegmentName},
-    shard::{state::PAUSE, upkeep::rewrite::RewriteJob},
+    shard::{
+        state::{FREED_AT_ONCE, PAUSE},
+        upkeep::rewrite::RewriteJob,
+    },
     types::Offset,
 };
-
-/// Bytes of recent batches freed before other tasks have their turn.
-const FREED_AT_ONCE: usize = 1 << 20;
 
 /// The file of a segment that is being written.
 pub(super) struct NewSegment<'a, H: Host> {
