@@ -125,6 +125,8 @@ const LARGE_FRAME: usize = 8 << 10;
 const TRUSTED: usize = LARGE_FRAME;
 /// The same where there is plenty: most large frames are read into memory that need not grow.
 const FORESEEN: usize = 1 << 20;
+/// Bytes of a frame that must have come before it gets [`FORESEEN`]. One Ethernet packet brings more.
+const FORESEEN_AFTER: usize = 1 << 10;
 
 impl<R: futures_lite::AsyncRead + Unpin> FrameReader<R> {
     /// What comes and goes over its connection.
@@ -246,7 +248,10 @@ impl<R: futures_lite::AsyncRead + Unpin> FrameReader<R> {
         length: usize,
     ) -> usize {
         let needed = length.min(TRUSTED.max(have * 2));
-        let useful = length.min(FORESEEN.max(needed));
+        let useful = match have {
+            ..FORESEEN_AFTER => needed,
+            _ => length.min(FORESEEN.max(needed)),
+        };
         self.traffic.set_receives(false);
         let given = room(needed, useful).await;
         self.traffic.set_receives(true);
@@ -512,6 +517,34 @@ mod tests {
             at: 0,
             lengths,
             reads: 0,
+        }
+    }
+
+    /// The memory that a frame of `length` bytes takes where there is plenty, if only `sent` of them come.
+    fn memory_of_unfinished_frame(length: usize, sent: usize) -> usize {
+        let mut stream = pieces(&[vec![0; length]], vec![READ_BYTES_MAX]);
+        stream.bytes.truncate(4 + sent);
+        let mut reader = FrameReader::new(stream, length);
+        let mut taken = 0;
+        futures_lite::future::block_on(async {
+            assert_eq!(reader.next_length().await.expect("a good length"), Some(length));
+            let room = async |_, useful| {
+                taken = useful;
+                useful
+            };
+            reader
+                .frame(length, true, room)
+                .await
+                .expect_err("the frame has no end");
+        });
+        taken
+    }
+
+    #[test]
+    fn a_stated_length_takes_little_memory_until_its_bytes_come() {
+        for length in [100_000, FORESEEN, 3 * FORESEEN] {
+            assert_eq!(memory_of_unfinished_frame(length, 1), TRUSTED);
+            assert_eq!(memory_of_unfinished_frame(length, 1_400), length.min(FORESEEN));
         }
     }
 
