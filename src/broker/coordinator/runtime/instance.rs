@@ -21,6 +21,7 @@ use super::{
 };
 use crate::{
     hangups::Hangup,
+    log_rate_limiter::LogRateLimiter,
     replication::{Replication, services::Platform},
     shard::context::Context,
 };
@@ -61,6 +62,8 @@ pub struct Instance<M: StateMachine, P: Platform> {
     pub(super) caught_up: WaitList,
     /// Entries with an exclusive change that the log has refused, until a snapshot writes them.
     pub(super) unwritten: RefCell<HashSet<String>>,
+    /// While the log refuses records, each retry of each client is refused.
+    pub(super) refusals: LogRateLimiter,
     /// End offset of records that were not committed in time. Until the high watermark reaches it,
     /// the log accepts no more records.
     pub(super) stuck_at: Cell<Option<Offset>>,
@@ -122,6 +125,7 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             is_ahead: Cell::new(false),
             caught_up: WaitList::default(),
             unwritten: RefCell::default(),
+            refusals: LogRateLimiter::default(),
             stuck_at: Cell::new(None),
             snapshot_due: Cell::new(SnapshotDue::AtBytes(SNAPSHOT_BYTES)),
             transactional_commits: Cell::new(0),

@@ -150,7 +150,9 @@ impl<M: StateMachine, P: Platform> Instance<M, P> {
             if self.is_ahead.get() {
                 self.unwritten.borrow_mut().insert(entry.to_owned());
             }
-            tracing::error!(topic = M::TOPIC, entry, %error, "cannot write a coordinator's state to its log");
+            if let Some(before) = self.refusals.note() {
+                tracing::error!(topic = M::TOPIC, entry, before, %error, "cannot write a coordinator's state to its log");
+            }
         }
         false
     }
