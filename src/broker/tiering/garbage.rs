@@ -85,8 +85,12 @@ pub(super) fn change(before: &Catalog, after: &Catalog) -> CatalogDifference {
     // A leader raises the generation after a failed upload, so that its objects can go.
     let has_failed =
         steps > 0 && (&before.parts, before.released, before.role) == (&after.parts, after.released, after.role);
-    let is_joined = after.role == Role::Tier && after.parts.first().is_some_and(|first| first.base <= before.end)
-        || after.parts.first().is_some_and(|first| !lacks(&before.parts, first));
+    // A change of the role empties a catalog, and a tier then begins again at the log's start.
+    let continues_tier = |first: &TierPart| {
+        (before.role, after.role) == (Role::Tier, Role::Tier)
+            && (first.base == before.end || first.is_page() && first.base < before.end)
+    };
+    let is_joined = (after.parts.first()).is_some_and(|first| continues_tier(first) || !lacks(&before.parts, first));
     CatalogDifference {
         pages: after.parts.iter().filter(is_new_page).copied().collect(),
         may_hide: has_failed || steps > 1 && !is_joined,
@@ -263,6 +267,18 @@ mod tests {
         let mut failed = before.clone();
         failed.generation += 1;
         assert!(change(&before, &failed).may_hide);
+    }
+
+    #[test]
+    fn a_catalog_that_was_emptied_in_between_may_hide_objects() {
+        for role in [Role::Backup, Role::Tier] {
+            let before = catalog(role, &[10]);
+            // An object was added, the role has changed, and the whole log was uploaded again.
+            let mut after = catalog(Role::Tier, &[20]);
+            after.generation = before.generation + 4;
+            after.parts[0].id.generation = after.generation - 1;
+            assert!(change(&before, &after).may_hide, "{role:?}");
+        }
     }
 
     #[test]
