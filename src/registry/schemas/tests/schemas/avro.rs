@@ -1,9 +1,9 @@
 //! Which spellings of an Avro schema are one schema, and that each accepted one can be decoded.
 
-use millrace_values::{Framed, KeyOrValue, SchemaId, limits::SCHEMA_BYTES_MAX, load};
+use millrace_values::limits::SCHEMA_BYTES_MAX;
 use serde_json::{Value, json};
 
-use crate::registry::{Registry, body, record, referring, with};
+use crate::registry::{Registry, body, decoded, record, referring, with};
 
 fn named(name: &str, fields: Value) -> Value {
     json!({ "type": "record", "name": name, "fields": fields })
@@ -28,18 +28,6 @@ fn finds(query: &str, sent: &str, stored: &str) -> bool {
         Err(refusal) if refusal["error_code"] == 40403 => false,
         Err(refusal) => panic!("{refusal}"),
     }
-}
-
-/// The JSON of a value of the schema with that id, as `consume` gets it.
-fn decoded(registry: &mut Registry, id: &Value, payload: &[u8]) -> String {
-    let id: u32 = serde_json::from_value(id.clone()).expect("an id");
-    let get = |path: &str| Ok(Some(registry.ask(&format!("GET {path}")).to_string().into()));
-    let decoder = load(None, SchemaId::Number(id), get).expect("an accepted schema can be decoded");
-    let bytes = [&[0][..], &id.to_be_bytes(), payload].concat();
-    let framed = Framed::of(KeyOrValue::Value, &bytes, std::iter::empty()).expect("it has an id");
-    let mut json = Vec::new();
-    decoder.write_json(&framed, &mut json, 16 << 20).expect("a value");
-    String::from_utf8(json).expect("JSON")
 }
 
 #[test]
@@ -317,6 +305,9 @@ fn references_lead_to_their_own_context_however_the_schema_is_asked_for() {
     let money = |currency: &str| body("AVRO", named("Money", json!([field(currency, "int")])));
     registry.register("money", &money("usd"));
     registry.register(":.eu:money", &money("eur"));
+    for subject in ["shared", ":.eu:shared", ":.eu:only"] {
+        registry.register(subject, &money("any"));
+    }
     let mut add = |subject: &str, name: &str, referred: &str| {
         let schema = body("AVRO", named(name, json!([field("sum", "Money")])));
         registry.send(
@@ -327,6 +318,8 @@ fn references_lead_to_their_own_context_however_the_schema_is_asked_for() {
     let abroad = add(":.eu:abroad", "Abroad", ":.:money");
     let home = add("home", "Home", "money");
     let local = add(":.eu:local", "Local", "money");
+    add(":.eu:of-shared", "OfShared", "shared");
+    add(":.eu:of-only", "OfOnly", "only");
     let by_guid = |added: &Value| format!("/schemas/guids/{}", added["guid"].as_str().expect("a GUID"));
     for (target, referred) in [
         (by_guid(&abroad), ":.:money"),
@@ -339,8 +332,11 @@ fn references_lead_to_their_own_context_however_the_schema_is_asked_for() {
         ),
         (format!("/schemas/ids/{}?subject=local", local["id"]), ":.eu:money"),
         ("/subjects/local/versions/latest".to_owned(), ":.eu:money"),
+        ("/subjects/:.eu:local/versions/1".to_owned(), ":.eu:money"),
         // A copy through the API needs the references as they are stored, for the GUID.
-        ("/subjects/:.eu:local/versions/1".to_owned(), "money"),
+        ("/contexts/.eu/subjects/local/versions/1".to_owned(), "money"),
+        ("/subjects/:.eu:of-shared/versions/1".to_owned(), "shared"),
+        ("/subjects/:.eu:of-only/versions/1".to_owned(), "only"),
     ] {
         let found = registry.ask(&format!("GET {target}"));
         assert_eq!(found["references"][0]["subject"], referred, "{target}");
@@ -371,7 +367,17 @@ fn neither_an_alias_nor_normalization_gives_a_reference_another_type() {
         { "name": "Line", "subject": "line", "version": 1 },
     ]);
     let bill = with(with_money("Bill"), "references", references);
-    let bill = registry.send("POST /subjects/bill/versions?normalize=true", &bill);
+    let message = registry.reject("bill", &bill, 42201);
+    assert!(
+        message.contains("both version 1 of `price` and version 1 of `money`"),
+        "{message}"
+    );
+    // Another registry has accepted it.
+    registry.send("PUT /mode/bill", &json!({ "mode": "IMPORT" }));
+    let bill = registry.send(
+        "POST /subjects/bill/versions?normalize=true",
+        &with(bill, "id", json!(70)),
+    );
     assert_eq!(
         decoded(&mut registry, &bill["id"], &[2, 4]),
         r#"{"sum":{"tax":1,"net":2}}"#
@@ -380,6 +386,81 @@ fn neither_an_alias_nor_normalization_gives_a_reference_another_type() {
     registry.send("PUT /config/money", &json!({ "alias": "price" }));
     assert_eq!(decoded(&mut registry, &line, &[2, 4]), r#"{"sum":{"net":1,"tax":2}}"#);
     assert_eq!(registry.ask("GET /subjects/money/versions/latest")["subject"], "price");
+}
+
+#[test]
+fn references_may_share_a_type_but_not_have_two_versions_of_it() {
+    let mut registry = Registry::default();
+    let money = |of: &str| body("AVRO", named("Money", json!([field("sum", of)])));
+    registry.register("money", &money("int"));
+    registry.register("money", &money("long"));
+    let reference =
+        |name: &str, subject: &str, version: i32| json!({ "name": name, "subject": subject, "version": version });
+    let of_part = |name: &str, part: &str, references: Value| {
+        with(
+            body("AVRO", named(name, json!([field("part", part)]))),
+            "references",
+            references,
+        )
+    };
+    // The two versions of `line` have one text.
+    for version in [1, 2] {
+        registry.register(
+            "line",
+            &of_part("Line", "Money", json!([reference("Money", "money", version)])),
+        );
+    }
+    registry.register("cart", &of_part("Cart", "Line", json!([reference("Line", "line", 1)])));
+    let order = |version| {
+        of_part(
+            "Order",
+            "Cart",
+            json!([reference("Cart", "cart", 1), reference("Line", "line", version)]),
+        )
+    };
+    let message = registry.reject("order", &order(2), 42201);
+    assert!(message.contains("version 2 of `money`"), "{message}");
+    registry.register("order", &order(1));
+}
+
+#[test]
+fn a_reference_is_refused_if_an_alias_gives_its_client_another_type() {
+    let mut registry = Registry::default();
+    let money = |currency: &str| body("AVRO", named("Money", json!([field(currency, "int")])));
+    for (subject, currency) in [("money", "usd"), (":.eu:money", "eur"), ("old", "dem"), ("twin", "usd")] {
+        registry.register(subject, &money(currency));
+    }
+    for (subject, alias) in [("old", "money"), ("twin", "money"), ("moved", ":.eu:moved")] {
+        registry.send(&format!("PUT /config/{subject}"), &json!({ "alias": alias }));
+    }
+    let bill = |referred| {
+        referring(
+            body("AVRO", named("Bill", json!([field("sum", "Money")]))),
+            "Money",
+            referred,
+        )
+    };
+    for (subject, referred, meant) in [("bill", "old", "old"), ("moved", "money", ":.eu:money")] {
+        let message = registry.reject(subject, &bill(referred), 42201);
+        let cause = format!("version 1 of `{meant}`, but because of an alias its client gets version 1 of `money`");
+        assert!(message.contains(&cause), "{message}");
+    }
+    registry.register("bill", &bill("twin"));
+    registry.register("moved", &bill(":.eu:money"));
+}
+
+#[test]
+fn a_refusal_names_the_line_of_a_types_name() {
+    let mut registry = Registry::default();
+    for (name, namespace, line) in [("a-b", "shop", 2), ("Order", "a-b", 3), ("a-b.Order", "shop", 2)] {
+        let text = format!(
+            r#"{{"type": "record",
+                "name": "{name}",
+                "namespace": "{namespace}", "fields": []}}"#
+        );
+        let message = registry.reject("s", &body("AVRO", text), 42201);
+        assert!(message.contains(&format!("at line {line}, `a-b` is not")), "{message}");
+    }
 }
 
 #[test]

@@ -299,9 +299,10 @@ impl Parser {
         Ok(Type::Named(index))
     }
 
-    fn parse_name(&self, attributes: &Members, enclosing_namespace: &str) -> Result<Name, ParseError> {
+    fn parse_name(&mut self, attributes: &Members, enclosing_namespace: &str) -> Result<Name, ParseError> {
         let namespace = attributes.get("namespace").and_then(Json::as_str);
-        let name = Name::new(required_name(attributes)?, namespace.unwrap_or(enclosing_namespace));
+        let spelled = required_name(attributes)?;
+        let name = Name::new(spelled, namespace.unwrap_or(enclosing_namespace));
         if name.namespace.len() > NAME_BYTES_MAX {
             return Err(ParseError::LongName);
         }
@@ -309,9 +310,12 @@ impl Parser {
             refuse!("`{name}` is a primitive type, and cannot be defined");
         }
         if !name.namespace.is_empty() {
-            name.namespace.split('.').try_for_each(|part| self.check_name(part))?;
+            let is_apart = namespace.is_some() && !spelled.contains('.');
+            self.within(Step::Attribute(if is_apart { "namespace" } else { "name" }), |parser| {
+                name.namespace.split('.').try_for_each(|part| parser.check_name(part))
+            })?;
         }
-        self.check_name(&name.simple)?;
+        self.within(Step::Attribute("name"), |parser| parser.check_name(&name.simple))?;
         Ok(name)
     }
 

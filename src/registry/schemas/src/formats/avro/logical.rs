@@ -7,6 +7,10 @@ use millrace_values::ordered_json::{Json, Members};
 
 use crate::limits::NAME_BYTES_MAX;
 
+const CONNECT_DECIMAL: &str = "org.apache.kafka.connect.data.Decimal";
+/// What Connect's converter for Avro writes for a decimal that states no precision.
+const CONNECT_PRECISION: u32 = 64;
+
 /// A primitive or fixed type, with what its bytes mean.
 #[derive(Clone, Copy)]
 pub(super) struct Meaning<'a> {
@@ -79,21 +83,29 @@ impl<'a> Meaning<'a> {
 impl<'a> LogicalType<'a> {
     /// An invalid decimal is ignored, as the specification demands.
     fn of(properties: &'a Members, digits_max: u32) -> Option<Self> {
-        let number = |name: &str| match properties.get(name)? {
-            // Some tools put their numbers in quotes.
-            Json::Number(digits) | Json::String(digits) => digits.parse::<u32>().ok(),
-            _ => None,
-        };
         let name = properties.get("logicalType").and_then(Json::as_str);
-        match name.or_else(|| unit_of_connect(properties))? {
-            "decimal" => {
-                let scale = number("scale").unwrap_or(0);
-                let precision = number("precision").filter(|precision| *precision >= scale.max(1))?;
-                let fits = precision <= digits_max;
-                Some(Self::Decimal { precision, scale, fits })
+        let (precision, scale) = match name.or_else(|| unit_of_connect(properties))? {
+            "decimal" => (number(properties, "precision")?, number(properties, "scale")),
+            CONNECT_DECIMAL => {
+                let Some(Json::Object(parameters)) = properties.get("connect.parameters") else {
+                    return None;
+                };
+                let precision = number(parameters, "connect.decimal.precision").unwrap_or(CONNECT_PRECISION);
+                (precision, number(parameters, "scale"))
             }
-            name => (name.len() <= NAME_BYTES_MAX).then_some(Self::Other(name)),
-        }
+            name => return (name.len() <= NAME_BYTES_MAX).then_some(Self::Other(name)),
+        };
+        let scale = scale.unwrap_or(0);
+        let fits = precision <= digits_max;
+        (precision >= scale.max(1)).then_some(Self::Decimal { precision, scale, fits })
+    }
+}
+
+fn number(properties: &Members, name: &str) -> Option<u32> {
+    match properties.get(name)? {
+        // Some tools put their numbers in quotes.
+        Json::Number(digits) | Json::String(digits) => digits.parse().ok(),
+        _ => None,
     }
 }
 
@@ -102,11 +114,11 @@ fn unit_of_connect(properties: &Members) -> Option<&str> {
     let name = properties.get("connect.name")?.as_str()?;
     match name {
         "io.debezium.time.Date" | "org.apache.kafka.connect.data.Date" => Some("date"),
-        "org.apache.kafka.connect.data.Time" => Some("time-millis"),
+        "io.debezium.time.Time" | "org.apache.kafka.connect.data.Time" => Some("time-millis"),
         "io.debezium.time.Timestamp" | "org.apache.kafka.connect.data.Timestamp" => Some("timestamp-millis"),
         "io.debezium.time.MicroTimestamp" => Some("timestamp-micros"),
         "io.debezium.time.NanoTimestamp" => Some("timestamp-nanos"),
-        _ => name.starts_with("io.debezium.time.").then_some(name),
+        _ => (name == CONNECT_DECIMAL || name.starts_with("io.debezium.time.")).then_some(name),
     }
 }
 
