@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::registry::{Registry, body, proto, record, referring, with};
+use crate::registry::{Registry, body, decoded, proto, record, referring, with};
 
 /// Checks that `new` may follow `old`, or else that the refusal has `reason`.
 #[track_caller]
@@ -197,6 +197,13 @@ fn a_file_that_is_one_public_import_has_the_messages_of_that() {
     registry.register("s", &importing("wide"));
     registry.register("t", &importing("wide"));
     assert!(registry.reject("t", &importing("narrow"), 40901).contains("total"));
+
+    registry.register("of-narrow", &importing("narrow"));
+    let indirect = |subject| referring(proto(r#"import public "all.proto";"#), "all.proto", subject);
+    let id = registry.register("u", &indirect("t"));
+    assert!(registry.reject("u", &indirect("of-narrow"), 40901).contains("total"));
+    // The first message, whose first field is 7.
+    assert_eq!(decoded(&mut registry, &id, &[0, 8, 7]), r#"{"total":7}"#);
 }
 
 #[test]
@@ -209,6 +216,24 @@ fn debeziums_units_count_as_logical_types() {
     check(unit("Timestamp"), millis, None);
     let of_connect = of(json!({ "type": "long", "connect.name": "org.apache.kafka.connect.data.Timestamp" }));
     check(of_connect, unit("MicroTimestamp"), Some("timestamp-micros"));
+    let time = |name: &str| of(json!({ "type": "int", "connect.name": name }));
+    check(
+        time("io.debezium.time.Time"),
+        time("org.apache.kafka.connect.data.Time"),
+        None,
+    );
+}
+
+#[test]
+fn connects_decimal_counts_as_a_logical_type() {
+    let of = |kind: Value| record(json!([{ "name": "sum", "type": kind }]));
+    let scaled = |scale: &str| {
+        let name = "org.apache.kafka.connect.data.Decimal";
+        of(json!({ "type": "bytes", "connect.name": name, "connect.parameters": { "scale": scale } }))
+    };
+    check(scaled("2"), scaled("4"), Some("scale 4"));
+    let logical = json!({ "type": "bytes", "logicalType": "decimal", "precision": 64, "scale": 2 });
+    check(scaled("2"), of(logical), None);
 }
 
 #[test]

@@ -98,16 +98,16 @@ impl Schema {
             memory,
             pool: DescriptorPool::new(),
             exports: HashMap::new(),
+            forwards: HashMap::new(),
         };
         let root = parse(root, files.memory)?;
-        // Confluent's indexes refer to the imported file if the schema is only one public import.
-        let own = match (&root.dependency[..], &root.public_dependency[..]) {
-            ([import], [0]) if root.message_type.is_empty() && root.enum_type.is_empty() => import.clone(),
-            _ => ROOT.to_owned(),
-        };
         files.add(ROOT, root)?;
+        let mut own = ROOT;
+        while let Some(import) = files.forwards.get(own) {
+            own = import;
+        }
         let missing = || SchemaError::invalid(format_args!("its import {own} is not among its references"));
-        let root = files.pool.get_file_by_name(&own).ok_or_else(missing)?;
+        let root = files.pool.get_file_by_name(own).ok_or_else(missing)?;
         Ok(Self(root.messages().map(Declared::of).collect()))
     }
 
@@ -190,6 +190,8 @@ struct Files<'a> {
     pool: DescriptorPool,
     /// For each file, the files that importing it makes visible; `None` while its imports are added.
     exports: HashMap<String, Option<BTreeSet<String>>>,
+    /// The import of each file that is only one public import. Confluent's indexes refer to the imported file then.
+    forwards: HashMap<String, String>,
 }
 
 impl Files<'_> {
@@ -199,6 +201,12 @@ impl Files<'_> {
         let mut outline = outline::of(&file, self.memory)?;
         let public: BTreeSet<i32> = file.public_dependency.iter().copied().collect();
         let imports = file.dependency.clone();
+        if let ([import], [0]) = (&imports[..], &file.public_dependency[..])
+            && file.message_type.is_empty()
+            && file.enum_type.is_empty()
+        {
+            self.forwards.insert(path.to_owned(), import.clone());
+        }
         drop(file);
         self.exports.insert(path.to_owned(), None);
         let (mut visible, mut exports) = (BTreeSet::new(), BTreeSet::from([path.to_owned()]));

@@ -46,7 +46,7 @@ impl<'a> Symbol<'a> {
 
 pub(super) struct Symbols<'a> {
     pub(super) own_file: &'a File,
-    /// The file whose messages records name: the imported one if the schema is only one public import.
+    /// The file whose messages records name: the first that is more than one public import.
     pub(super) file_of_records: &'a File,
     /// Of two declarations with one name, the first counts. Those of the schema's own file are first.
     declared: IndexMap<String, Declared<'a>>,
@@ -57,16 +57,15 @@ pub(super) struct Symbols<'a> {
 impl<'a> Symbols<'a> {
     pub(super) fn of(sources: &'a [ProtoFile], budget: &mut Budget) -> Result<Self, FormatError> {
         let own_file = &sources[0].file;
-        let is_only_import = own_file.imports.len() == 1
-            && own_file.public_imports == [0]
-            && own_file.messages.is_empty()
-            && own_file.enums.is_empty();
+        let is_only_import = |file: &File| {
+            file.imports.len() == 1 && file.public_imports == [0] && file.messages.is_empty() && file.enums.is_empty()
+        };
         let mut symbols = Self {
             own_file,
-            file_of_records: sources
-                .get(1)
-                .filter(|_| is_only_import)
-                .map_or(own_file, |source| &source.file),
+            // The source after a file with one import is that import.
+            file_of_records: (sources.iter().map(|source| &source.file))
+                .find(|file| !is_only_import(file))
+                .unwrap_or(own_file),
             declared: IndexMap::new(),
             extensions: HashMap::new(),
         };
