@@ -57,6 +57,16 @@ pub(super) enum Refusal {
     MissingReference { target: VersionName },
     #[error("Invalid schema: its references form a cycle through {target}")]
     ReferenceCycle { target: VersionName },
+    #[error(
+        "Invalid schema: its references lead to both {one} and {other} under one name, and clients differ in which \
+         they take; refer to schemas that all use the same one"
+    )]
+    TwoReferences { one: VersionName, other: VersionName },
+    #[error(
+        "Invalid schema: it refers to {meant}, but because of an alias its client gets {reached}, which differs; \
+         write the reference with its context, and with a subject that is no alias"
+    )]
+    AliasedReference { meant: VersionName, reached: VersionName },
     #[error("Invalid schema: it refers to more than {REFERENCES_MAX} others, directly or not")]
     TooManyReferences,
     #[error("Invalid schema: the name of a reference has more than {REFERENCE_NAME_BYTES_MAX} bytes; shorten it")]
@@ -140,6 +150,8 @@ impl Refusal {
             Self::InvalidSchema(_)
             | Self::MissingReference { .. }
             | Self::ReferenceCycle { .. }
+            | Self::TwoReferences { .. }
+            | Self::AliasedReference { .. }
             | Self::TooManyReferences
             | Self::LongReference
             | Self::NotNextVersion { .. }

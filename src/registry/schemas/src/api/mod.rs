@@ -9,6 +9,7 @@ mod parsing;
 mod proposal;
 mod query;
 mod read;
+mod references;
 mod register;
 mod request;
 mod response;
@@ -147,28 +148,23 @@ fn dispatch(request: &mut RegistryRequest<'_>, route: &Route) -> Result<Decision
         Route::Id(id, route) => read::by_id(request, *id, *route),
         Route::Guid(guid) => read::by_guid(request, *guid),
         Route::IdsOfGuid(guid) => read::ids_of_guid(request, *guid),
-        Route::Subject(subject, route) => dispatch_of_subject(request, &meant(request.store, subject, *route), *route),
+        Route::Subject(subject, route) => dispatch_of_subject(request, subject, *route),
         Route::Config(subject, route) => settings::config(request, subject, *route),
         Route::Mode(subject, route) => settings::mode(request, subject, *route),
     }
 }
 
-/// An alias does not hide a version that schemas refer to: their records would be read with another type.
-fn meant(store: &Store, subject: &Subject, route: SubjectRoute) -> Subject {
-    if let SubjectRoute::Version(Chosen::Number(number)) | SubjectRoute::Text(Chosen::Number(number)) = route
-        && let Some(own) = store.version(&subject.version(number))
-        && store.referring_to(own.name).next().is_some()
-    {
-        return subject.clone();
-    }
-    store.follow_alias(subject)
-}
-
 fn dispatch_of_subject(
     request: &mut RegistryRequest<'_>,
-    subject: &Subject,
+    named: &Subject,
     route: SubjectRoute,
 ) -> Result<Decision, Refusal> {
+    let subject = &match route {
+        SubjectRoute::Version(Chosen::Number(number)) | SubjectRoute::Text(Chosen::Number(number)) => {
+            references::subject_for(request.store, &named.version(number))
+        }
+        _ => request.store.follow_alias(named),
+    };
     match route {
         SubjectRoute::Versions => list::versions(request, subject),
         SubjectRoute::Version(chosen) => read::version(request, subject, chosen),
@@ -177,7 +173,7 @@ fn dispatch_of_subject(
         SubjectRoute::Changes(chosen) => changes::changes(request, subject, chosen),
         SubjectRoute::WithMetadata => read::with_metadata(request, subject),
         SubjectRoute::LookUp => register::look_up(request, subject),
-        SubjectRoute::Register => register::register(request, subject),
+        SubjectRoute::Register => register::register(request, subject, &named.context),
         SubjectRoute::Check(chosen) => register::check(request, subject, chosen),
         SubjectRoute::Delete => delete::subject(request, subject),
         SubjectRoute::DeleteVersion(chosen) => delete::version(request, subject, chosen),

@@ -57,13 +57,17 @@ pub(super) fn give_same_texts(
     one: &[Reference],
     other: &[Reference],
 ) -> Result<bool, Refusal> {
-    let texts = |references| {
-        let loaded = referenced(store, context, references)?.into_iter();
-        Ok::<_, Refusal>(BTreeMap::from_iter(
-            loaded.map(|Referenced { name, text }| (name, text)),
-        ))
-    };
-    Ok(one == other || texts(one)? == texts(other)?)
+    Ok(one == other || texts_by_name(store, context, one)? == texts_by_name(store, context, other)?)
+}
+
+/// The texts to which the references of a schema of `context` lead, directly or not.
+pub(super) fn texts_by_name<'a>(
+    store: &'a Store,
+    context: &Context,
+    references: &'a [Reference],
+) -> Result<BTreeMap<&'a str, &'a str>, Refusal> {
+    let loaded = referenced(store, context, references)?.into_iter();
+    Ok(loaded.map(|Referenced { name, text }| (name, text)).collect())
 }
 
 fn referenced<'a>(

@@ -10,6 +10,7 @@ use super::{
     access::Operation,
     error::Refusal,
     parsing::{digest, give_same_texts, parse, parse_stored},
+    references::need_one_text_per_name,
     request::RegistryRequest,
     route::Chosen,
 };
@@ -41,6 +42,7 @@ pub(super) struct Body {
     pub(super) id: Option<i32>,
     #[serde(default, deserialize_with = "optional_number")]
     pub(super) version: Option<i32>,
+    pub(super) guid: Option<String>,
     #[serde(default, deserialize_with = "or_default")]
     schema_tags_to_add: Vec<IgnoredAny>,
     #[serde(default, deserialize_with = "or_default")]
@@ -158,6 +160,10 @@ impl Proposal {
         let is_long = |reference: &Reference| reference.name.len() > REFERENCE_NAME_BYTES_MAX;
         if self.schema.references.iter().any(is_long) {
             return Err(Refusal::LongReference);
+        }
+        // Only in Avro do the bytes of a value depend on the version of its type.
+        if self.schema.format == Format::Avro {
+            need_one_text_per_name(request, &self.schema.references, &self.context)?;
         }
         let parsed = self.parse(request, Strictness::New);
         let is_invalid = matches!(parsed, Err(Refusal::InvalidSchema(FormatError::Invalid { .. })));

@@ -11,6 +11,7 @@ use super::{
     error::Refusal,
     parsing::parse_stored,
     query::Form,
+    references::detour,
     request::RegistryRequest,
     response::{Decision, Shown},
     route::{Chosen, IdRoute},
@@ -31,7 +32,7 @@ fn show_for(request: &mut RegistryRequest<'_>, found: NamedVersion<'_>, named: &
 }
 
 /// With what the parameters ask for. A client looks for references in the context of its URL or in the one that it has
-/// `named`. They name their own unless the version is in both.
+/// `named`. They name their own unless the version is in both. A copy needs them as they are stored, for its GUID.
 fn shown<'a>(
     request: &RegistryRequest<'_>,
     found: NamedVersion<'a>,
@@ -42,7 +43,10 @@ fn shown<'a>(
     let max_id = request.query.fetch_max_id.then(|| request.store.highest_id(context));
     let shown = Shown::of(request.store, found).with_text(text).with_max_id(max_id);
     let is_in_url = request.context.is_none_or(|of_url| of_url == context);
-    let is_plain = context.is_default() || named == Some(context) && !request.query.qualifies_references;
+    // Python's client looks only in that of its URL.
+    let misleads = || detour(request, &found.version.schema.references, context, &Context::default()).is_some();
+    let is_expected = || named == Some(context) && (request.context.is_some() || !misleads());
+    let is_plain = context.is_default() || !request.query.qualifies_references && is_expected();
     if is_in_url && is_plain {
         shown
     } else {

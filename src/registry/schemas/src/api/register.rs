@@ -1,5 +1,7 @@
 //! The routes that take a schema: registration, import, lookup and the check of compatibility.
 
+use std::collections::BTreeMap;
+
 use md5::{Digest, Md5};
 use serde_json::json;
 use uuid::Uuid;
@@ -7,8 +9,10 @@ use uuid::Uuid;
 use super::{
     access::Operation,
     error::Refusal,
+    parsing::texts_by_name,
     proposal::{Body, Proposal},
     read::show,
+    references::{Detour, detour},
     request::RegistryRequest,
     response::Decision,
     route::Chosen,
@@ -16,11 +20,16 @@ use super::{
 use crate::{
     formats::FormatError,
     limits::{CONTEXTS_MAX, CONTEXTS_OF_ANYONE_MAX, SCHEMA_BYTES_MAX, VERSIONS_MAX},
-    store::{Guids, Mode, NamedVersion, Record, Schema, Store, Subject, Version, VersionName},
+    store::{Context, Guids, Mode, NamedVersion, Record, Schema, Store, Subject, Version, VersionName},
 };
 
-/// A schema that the subject has already changes nothing, so a client can repeat the call.
-pub(super) fn register(request: &mut RegistryRequest<'_>, subject: &Subject) -> Result<Decision, Refusal> {
+/// A schema that the subject has already changes nothing, so a client can repeat the call. `named` is the context in
+/// which the client has named the subject, or an alias of it.
+pub(super) fn register(
+    request: &mut RegistryRequest<'_>,
+    subject: &Subject,
+    named: &Context,
+) -> Result<Decision, Refusal> {
     request.rights.need(Operation::Write, subject)?;
     let body: Body = request.parse_body()?;
     let mut proposal = Proposal::new(request, subject, &body)?;
@@ -49,6 +58,9 @@ pub(super) fn register(request: &mut RegistryRequest<'_>, subject: &Subject) -> 
         return Err(Refusal::NotNextVersion { next });
     }
     proposal.check_strictly(request)?;
+    if let Some(Detour { meant, reached }) = detour(request, &schema.references, &subject.context, named) {
+        return Err(Refusal::AliasedReference { meant, reached });
+    }
     let earlier = request.newest_first(&subject, false);
     let reasons = proposal.incompatibilities(request, &schema, earlier)?;
     if !reasons.is_empty() {
@@ -104,7 +116,7 @@ fn identify(request: &RegistryRequest<'_>, subject: &Subject, schema: Schema) ->
         version.id = same.version.id;
         return Ok(version);
     }
-    let mut version = with_own_guid(request.store, version);
+    let mut version = with_own_guid(request.store, &subject.context, version, None);
     let id = request.store.highest_id(&subject.context).checked_add(1);
     let id = id.map(|id| id.max(request.store.standing().id_min));
     version.id = id.ok_or(Refusal::NumbersUsedUp {
@@ -123,10 +135,21 @@ fn with_schema_of<'a>(store: &'a Store, new: &Version) -> impl Iterator<Item = N
     })
 }
 
-/// Two schemas can be made to derive the same GUID. The later one then gets another, which its record states.
-fn with_own_guid(store: &Store, mut version: Version) -> Version {
-    let same = with_schema_of(store, &version).next();
-    if let Some(same) = same {
+/// Two schemas can derive the same GUID: if their references mean other schemas in their contexts, or by a collision.
+/// The later one then gets another, which its record states. `former` is the GUID that an imported version has had.
+fn with_own_guid(store: &Store, context: &Context, mut version: Version, former: Option<Uuid>) -> Version {
+    let texts_in = |context| texts_by_name(store, context, &version.schema.references).unwrap_or_default();
+    let texts = texts_in(context);
+    let mut verdicts = BTreeMap::new();
+    let (same, others): (Vec<_>, Vec<_>) = with_schema_of(store, &version).partition(|found| {
+        let context = &found.name.subject.context;
+        *verdicts.entry(context).or_insert_with(|| texts_in(context) == texts)
+    });
+    let own = version.guids.with_referenced(&texts);
+    let has_derived = |found: &NamedVersion<'_>| found.version.guids.both().contains(&version.guids.current);
+    if others.iter().any(has_derived) || former == Some(own.current) {
+        version.guids = own;
+    } else if let Some(same) = same.first() {
         version.adopt(same.version);
         return version;
     }
@@ -159,7 +182,8 @@ fn import(
     if !request.query.normalize && !body.schema.trim().is_empty() && schema.format.is_imported_verbatim(&body.schema) {
         schema.text.clone_from(&body.schema);
     }
-    let mut version = with_own_guid(request.store, Version::new(id, schema));
+    let former = body.guid.as_deref().and_then(|guid| guid.parse().ok());
+    let mut version = with_own_guid(request.store, &subject.context, Version::new(id, schema), former);
     if let Some(holder) = request.store.with_id(&subject.context, id).next() {
         let held = &holder.version.schema;
         if !held.has_contract_of(&version.schema) || proposal.find_among(request, vec![holder])?.is_none() {

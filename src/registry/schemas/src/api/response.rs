@@ -159,8 +159,7 @@ impl<'a> Shown<'a> {
     /// Each reference names its context, also the default one. `context` is that of the version.
     pub(super) fn with_qualified_references(mut self, context: &Context) -> Self {
         for reference in self.references.to_mut() {
-            let Subject { context, name } = reference.target(context).subject;
-            reference.subject = format!(":{}:{name}", context.name());
+            reference.subject = reference.target(context).subject.with_context();
         }
         self
     }

@@ -1,6 +1,8 @@
 //! The GUIDs by which records name a schema. `_schemas` seldom has them, so each registry derives them, and
 //! neither derivation may ever change.
 
+use std::collections::BTreeMap;
+
 use md5::{Digest, Md5};
 use uuid::Uuid;
 
@@ -46,7 +48,18 @@ impl Guids {
         }
     }
 
-    pub(super) fn both(self) -> [Uuid; 2] {
+    /// Those of a schema whose derived ones mean other types elsewhere. `texts` are those that it refers to, by name.
+    /// An import derives them again, so this may not change either.
+    pub(crate) fn with_referenced(self, texts: &BTreeMap<&str, &str>) -> Self {
+        let mut digest = Md5::new_with_prefix(self.current);
+        for (name, text) in texts {
+            digest.update(Md5::digest(name));
+            digest.update(Md5::digest(text));
+        }
+        Self::stated(Uuid::from_bytes(digest.finalize().into()))
+    }
+
+    pub(crate) fn both(self) -> [Uuid; 2] {
         [self.current, self.early]
     }
 }

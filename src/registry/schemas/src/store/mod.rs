@@ -336,12 +336,14 @@ impl Store {
         self.by_guid.get(guid).map(|name| self.indexed(name))
     }
 
-    /// Those that have the GUID, and then those that have had it early. Without any, those that would derive it.
+    /// Those that have the GUID, and then those that have had it early. Without any, those that would derive it,
+    /// unless they have references: the GUID may be that of a removed version, whose references meant other schemas.
     pub(crate) fn named_by_guid(&self, guid: Uuid) -> impl Iterator<Item = NamedVersion<'_>> {
         let has_it = move |found: &NamedVersion<'_>| found.version.guids.both().contains(&guid);
         let is_current = move |found: &NamedVersion<'_>| found.version.guids.current == guid;
         let is_held = self.with_guid(guid).any(|found| has_it(&found));
-        let is_other = move |found: &NamedVersion<'_>| !is_current(found) && (!is_held || has_it(found));
+        let stands_in = move |found: &NamedVersion<'_>| !is_held && found.version.schema.references.is_empty();
+        let is_other = move |found: &NamedVersion<'_>| !is_current(found) && (has_it(found) || stands_in(found));
         let current = self.with_guid(guid).filter(is_current);
         current.chain(self.with_guid(guid).filter(is_other))
     }

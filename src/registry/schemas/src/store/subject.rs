@@ -65,6 +65,11 @@ impl Subject {
         Context(format!(".{context}").into()).subject(name)
     }
 
+    /// As [`Self::parse`] reads it in any context.
+    pub(crate) fn with_context(&self) -> String {
+        format!(":{}:{}", self.context.name(), self.name)
+    }
+
     pub(crate) fn is_context(&self) -> bool {
         self.name.is_empty()
     }

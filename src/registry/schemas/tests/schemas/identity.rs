@@ -300,8 +300,12 @@ fn the_references_of_a_guid_name_their_context() {
     assert_eq!(found["references"][0]["subject"], ":.eu:unit");
 
     registry.register(":.uk:unit", &body("AVRO", unit("ST")));
+    // Another registry has given one GUID to all three.
     for subject in ["loads", ":.uk:parcels"] {
-        let same = registry.send(&format!("POST /subjects/{subject}/versions"), &schema);
+        let inherited = stored(subject, 9, added["schema"].as_str().expect("a text"));
+        let inherited = with(inherited, "references", schema["references"].clone());
+        registry.inherit(&inherited).expect("readable");
+        let same = registry.ask(&format!("GET /subjects/{subject}/versions/latest"));
         assert_eq!(same["guid"], added["guid"]);
     }
     let route = format!("/schemas/guids/{}", added["guid"].as_str().expect("a GUID"));
@@ -313,5 +317,95 @@ fn the_references_of_a_guid_name_their_context() {
     ] {
         let found = registry.ask(&format!("GET {target}"));
         assert_eq!(found["references"][0]["subject"], referred, "{target}");
+    }
+}
+
+/// Registers `unit` in a context, and returns a schema that refers to it.
+fn weight_in(registry: &mut Registry, context: &str, symbol: &str) -> Value {
+    let unit = json!({ "type": "enum", "name": "Unit", "symbols": [symbol] });
+    registry.register(&format!(":.{context}:unit"), &body("AVRO", unit));
+    referring(record(json!([{ "name": "unit", "type": "Unit" }])), "Unit", "unit")
+}
+
+fn guid_of(registry: &mut Registry, subject: &str, schema: &Value) -> String {
+    let added = registry.send(&format!("POST /subjects/{subject}/versions"), schema);
+    added["guid"].as_str().expect("a GUID").to_owned()
+}
+
+/// The symbol that a client finds for a GUID, without naming a context.
+fn unit_of(registry: &mut Registry, guid: &str) -> Value {
+    let referred = by_guid(registry, guid)["references"][0]["subject"].take();
+    let referred = referred.as_str().expect("a subject");
+    registry.ask(&format!("GET /subjects/{referred}/versions/1/schema"))["symbols"][0].take()
+}
+
+fn purge(registry: &mut Registry, subject: &str) {
+    registry.ask(&format!("DELETE /subjects/{subject}"));
+    registry.ask(&format!("DELETE /subjects/{subject}?permanent=true"));
+}
+
+#[test]
+fn contexts_share_a_guid_only_if_its_references_mean_the_same() {
+    let mut registry = Registry::default();
+    let contexts = [("eu", "KG"), ("us", "LB"), ("uk", "ST"), ("ch", "KG"), ("lr", "LB")];
+    let guids = contexts.map(|(context, symbol)| {
+        let schema = weight_in(&mut registry, context, symbol);
+        guid_of(&mut registry, &format!(":.{context}:weights"), &schema)
+    });
+    assert_eq!(guids[3..], guids[..2]);
+    let mut registry = restarted(&registry);
+    for ((context, symbol), guid) in contexts.iter().zip(&guids) {
+        assert_eq!(unit_of(&mut registry, guid), *symbol, "{context}");
+        let schema = weight_in(&mut registry, context, symbol);
+        assert_eq!(guid_of(&mut registry, &format!(":.{context}:loads"), &schema), *guid);
+    }
+}
+
+#[test]
+fn the_guid_of_a_removed_version_names_no_other_contexts_and_comes_back_with_it() {
+    let mut registry = Registry::default();
+    let schema = weight_in(&mut registry, "eu", "KG");
+    weight_in(&mut registry, "us", "LB");
+    let subjects = [":.eu:weights", ":.us:weights"];
+    let guids = subjects.map(|subject| guid_of(&mut registry, subject, &schema));
+    for (subject, guid) in subjects.iter().zip(&guids) {
+        purge(&mut registry, subject);
+        let code = registry.refusal(&format!("GET /schemas/guids/{guid}"), NONE);
+        assert_eq!(code, 40403, "{subject}");
+        assert_eq!(guid_of(&mut registry, subject, &schema), *guid);
+    }
+}
+
+#[test]
+fn an_import_takes_no_guid_from_another_context() {
+    let mut registry = Registry::default();
+    let schema = weight_in(&mut registry, "us", "LB");
+    weight_in(&mut registry, "eu", "KG");
+    let first = guid_of(&mut registry, ":.us:weights", &schema);
+    registry.send("PUT /mode/:.eu:weights", &json!({ "mode": "IMPORT" }));
+    let imported = guid_of(&mut registry, ":.eu:weights", &with(schema, "id", json!(9)));
+    assert_eq!(unit_of(&mut registry, &first), "LB");
+    assert_eq!(unit_of(&mut registry, &imported), "KG");
+}
+
+#[test]
+fn a_copy_has_the_guids_of_its_source_in_either_order() {
+    let mut source = Registry::default();
+    let versions = [("eu", "KG"), ("us", "LB")].map(|(context, symbol)| {
+        let schema = weight_in(&mut source, context, symbol);
+        source.register(&format!(":.{context}:weights"), &schema);
+        let version = source.ask(&format!("GET /contexts/.{context}/subjects/weights/versions/1"));
+        (context, symbol, version)
+    });
+    // Imports of what earlier releases have given out depend on this value.
+    assert_eq!(versions[1].2["guid"], "b28f6644-9024-ea5b-09ac-ad62daba9b7f");
+    for order in [[0, 1], [1, 0]] {
+        let mut copy = Registry::default();
+        for (context, symbol, version) in order.map(|index| &versions[index]) {
+            weight_in(&mut copy, context, symbol);
+            let subject = format!(":.{context}:weights");
+            copy.send(&format!("PUT /mode/{subject}"), &json!({ "mode": "IMPORT" }));
+            assert_eq!(guid_of(&mut copy, &subject, version), version["guid"], "{order:?}");
+        }
     }
 }

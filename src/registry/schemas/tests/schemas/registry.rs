@@ -1,6 +1,7 @@
 //! A store with its log, and the schemas that several tests use.
 
 use millrace_schemas::{Access, Call, Record, SkippedRecord, Store, Unrestricted};
+use millrace_values::{Framed, KeyOrValue, SchemaId, load};
 use serde_json::{Value, json};
 
 use crate::decoding::check_registration;
@@ -110,4 +111,16 @@ pub(crate) fn referring(body: Value, name: &str, subject: &str) -> Value {
         "references",
         json!([{ "name": name, "subject": subject, "version": 1 }]),
     )
+}
+
+/// The JSON of a value of the schema with that id, as `consume` gets it.
+pub(crate) fn decoded(registry: &mut Registry, id: &Value, payload: &[u8]) -> String {
+    let id: u32 = serde_json::from_value(id.clone()).expect("an id");
+    let get = |path: &str| Ok(Some(registry.ask(&format!("GET {path}")).to_string().into()));
+    let decoder = load(None, SchemaId::Number(id), get).expect("an accepted schema can be decoded");
+    let bytes = [&[0][..], &id.to_be_bytes(), payload].concat();
+    let framed = Framed::of(KeyOrValue::Value, &bytes, std::iter::empty()).expect("it has an id");
+    let mut json = Vec::new();
+    decoder.write_json(&framed, &mut json, 16 << 20).expect("a value");
+    String::from_utf8(json).expect("JSON")
 }
