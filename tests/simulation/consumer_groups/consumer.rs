@@ -142,7 +142,11 @@ impl Consumer {
             self.holdings.take(&self.assigned);
         }
         if self.holdings.owned() == self.assigned {
-            (self.settled_at, self.revokes_at) = (sent, None);
+            self.revokes_at = None;
+            // The timeout of a rebalance holds for standbys too, and runs while responses fail.
+            if !self.standbys.has_revoked() {
+                self.settled_at = sent;
+            }
         } else if self.revokes_at.is_none() {
             let longest_ms = if wire.strikes(15) { 2 * REBALANCE_MS } else { 80 };
             self.revokes_at = Some(wire.now() + wire.below(longest_ms as u64) as i64);

@@ -13,7 +13,11 @@ use millrace_net::kafka::{
 };
 
 use super::{LASTING, MembersShared, REBALANCE_MS, STREAMS, coordinator};
-use crate::{heartbeats::Response, plan::Plan, requests};
+use crate::{
+    heartbeats::{Response, keys_of},
+    plan::Plan,
+    requests,
+};
 
 fn topology(plan: &Plan) -> Topology {
     let mut topology = Topology::default();
@@ -58,11 +62,17 @@ fn partitions(tasks: Vec<TaskIds>) -> Assignment {
 pub(super) struct Standbys {
     held: Vec<TaskIds>,
     is_unreported: bool,
+    /// The last response has taken some away.
+    has_revoked: bool,
 }
 
 impl Standbys {
     pub(super) fn is_unreported(&self) -> bool {
         self.is_unreported
+    }
+
+    pub(super) fn has_revoked(&self) -> bool {
+        self.has_revoked
     }
 }
 
@@ -96,8 +106,11 @@ pub(super) async fn send(
         .standby_tasks
         .as_ref()
         .is_some_and(|told| *told != standbys.held);
+    standbys.has_revoked = false;
     if let Some(told) = response.standby_tasks.filter(|_| standbys.is_unreported) {
         shared.count("changes of standbys");
+        let keys = |tasks: &[TaskIds]| keys_of(&partitions(tasks.to_vec()));
+        standbys.has_revoked = !keys(&standbys.held).is_subset(&keys(&told));
         standbys.held = told;
     }
     Some(requests::result(response.error_code).map(|()| Response {

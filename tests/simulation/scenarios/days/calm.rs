@@ -110,12 +110,18 @@ pub(super) fn pause_clients(scene: &mut Scene, ms: i64) {
     scene.pauses_clients = false;
 }
 
+fn followers(scene: &Scene) -> usize {
+    let image = scene.cluster.image();
+    image.partitions().map(|(.., of)| of.replicas.len() - 1).sum()
+}
+
 fn stay_quiet(day: &mut Day) {
     // The leader of a new partition has to open its links.
     day.absentees.adds_partitions.set(false);
     let scene = &mut day.scene;
     pause_clients(scene, one_of(&mut day.rng, &[REST_MS, REST_MS, 130_000]));
-    let dials = scene.cluster.follower_dials.get();
+    let dials_before = scene.cluster.follower_dials.get();
+    let followers_before = followers(scene);
     for key in [TRIMMED, STEADY] {
         let began = scene.now;
         let written = scene.produce(leader(scene, key), key, "after a quiet time");
@@ -123,7 +129,10 @@ fn stay_quiet(day: &mut Day) {
         assert!(scene.now - began < QUIET_WRITE_MS, "{key}: {} ms", scene.now - began);
     }
     scene.wait(500);
-    assert_eq!(scene.cluster.follower_dials.get(), dials, "a write has opened a link");
+    // The first failed job of a topic creates the topic of its dead letters.
+    let new_followers = followers(scene).saturating_sub(followers_before);
+    let dials = scene.cluster.follower_dials.get() - dials_before;
+    assert!(dials <= new_followers, "a write has opened a link: {dials} dials");
     day.absentees.adds_partitions.set(true);
 }
 
