@@ -2,6 +2,7 @@
 proxy loses that request or its response, as a failover does."""
 
 import contextlib
+import logging
 import socket
 import socketserver
 import struct
@@ -9,6 +10,7 @@ import threading
 
 import pytest
 from confluent_kafka import KafkaException, Producer
+from timing import wait
 from transaction_requests import Client
 
 PRODUCE, ADD_PARTITIONS_TO_TXN = 0, 24
@@ -40,7 +42,8 @@ class LossyProxy(socketserver.BaseRequestHandler):
 
 
 @pytest.mark.parametrize("lost_api", [PRODUCE, ADD_PARTITIONS_TO_TXN])
-def test_a_producer_survives_an_abort_before_a_retry(make_broker, lost_api):
+def test_a_producer_survives_an_abort_before_a_retry(make_broker, caplog, lost_api):
+    caplog.set_level(logging.INFO, "producer")
     with socketserver.ThreadingTCPServer(("127.0.0.1", 0), LossyProxy) as proxy:
         proxy.daemon_threads = True
         proxy.lost_api = None
@@ -53,7 +56,12 @@ def test_a_producer_survives_an_abort_before_a_retry(make_broker, lost_api):
         client = Client(front)
         topic = client.create(1)
         backoff = {"retry.backoff.ms": 1_000, "retry.backoff.max.ms": 1_000}
-        producer = Producer({"bootstrap.servers": front, "transactional.id": "id", "linger.ms": 0, **backoff})
+        settings = {"bootstrap.servers": front, "transactional.id": "id", "linger.ms": 0, **backoff}
+        producer = Producer(settings, logger=logging.getLogger("producer"))
+
+        def has_noticed_the_loss():
+            producer.poll(0)
+            return "Disconnected" in caplog.text
 
         def commit(value):
             producer.begin_transaction()
@@ -65,9 +73,9 @@ def test_a_producer_survives_an_abort_before_a_retry(make_broker, lost_api):
         proxy.lost_api = lost_api
         producer.begin_transaction()
         producer.produce(topic, "aborted")
-        assert proxy.has_lost.wait(60)
-        # The producer has to notice the loss first, or it waits for the response.
-        producer.poll(0.3)
+        # librdkafka never ends an abort if a request that was in flight at its start fails later.
+        wait("the producer notices the loss", has_noticed_the_loss)
+        assert proxy.has_lost.is_set()
         producer.abort_transaction(60)
         try:
             commit("second")

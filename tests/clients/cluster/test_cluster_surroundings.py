@@ -1,5 +1,6 @@
 """Three nodes with failing links, disks and clocks."""
 
+import collections
 import contextlib
 import os
 import pathlib
@@ -163,7 +164,13 @@ def test_a_node_whose_disk_fails_is_followed_by_others_and_comes_back_when_it_is
         told = raw.ask(cluster.node(2).port, MetadataRequest, 9, topics=[{"name": "t"}], allow_auto_topic_creation=False)
         return [1 in p.isr_nodes for p in told.topics[0].partitions] == [False] * PARTITIONS
 
+    def all_have_reached_the_position():
+        records = collections.Counter(partition for partition, _ in list(load.acked))
+        return all(records[partition] * load.digits > position for partition in range(PARTITIONS))
+
     with contextlib.closing(Client(cluster.bootstrap)) as raw:
+        # The partition with the fewest keys reaches 3 MiB after 38 MB, at the pace of the machine.
+        cluster.wait("the load reaches the fault", lambda: others_lead() or all_have_reached_the_position(), 180)
         cluster.wait("others lead", others_lead, 40)
     acked = len(load.acked)
     time.sleep(2)

@@ -15,7 +15,7 @@ from clients import consumer
 from commands import run, shown, start
 from confluent_kafka import Producer
 from confluent_kafka.admin import NewTopic
-from conftest import BINARY, free_port
+from conftest import BINARY, free_port, suspend
 from frames import answer, connect, request, text
 from timing import limit, wait
 
@@ -335,7 +335,7 @@ def test_a_paused_broker_and_other_clients_are_told_what_is_wrong(make_broker, t
         browser.sendall(b"GET / HTTP/1.1\r\n\r\n")
         assert browser.recv(100) == b""
     wait("the log says what it was", lambda: "the client speaks HTTP" in broker.log_text())
-    broker.process.send_signal(signal.SIGSTOP)
+    suspend(broker.process)
     assert "may be paused or overloaded" in run(broker, "topic", "list", code=1)
     broker.process.send_signal(signal.SIGCONT)
     for command, arguments, text in [("issue", ("--node-id", "1"), "init-ca"), ("init-ca", (), None), ("init-ca", (), "there already")]:

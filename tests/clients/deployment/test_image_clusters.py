@@ -8,7 +8,7 @@ import signal
 import subprocess
 
 import pytest
-from conftest import BINARY
+from conftest import BINARY, suspend
 from frozen_folders import PREVIOUS, needs_previous
 from image_root import image_fixture, millrace  # noqa: F401
 from kafka_images import voter
@@ -364,7 +364,7 @@ def test_a_paused_controller_is_not_taken_for_a_broker(nodes):
     voters = f"0@{HOSTS[0]}:9093"
     nodes.launch(0, controller_only(voters))
     nodes.wait_ready(0)
-    nodes.running[0].send_signal(signal.SIGSTOP)
+    suspend(nodes.running[0])
     nodes.launch(1, broker_only(1, voters))
     nodes.wait_log(1, "waiting for a cluster")
     assert "does not answer in time" in nodes.logs[1].read_text()

@@ -3,13 +3,12 @@
 import os
 import re
 import shlex
-import signal
 import subprocess
 import time
 
 import logins
 import pytest
-from conftest import BINARY, ROOT, clean_environment, free_port
+from conftest import BINARY, ROOT, clean_environment, free_port, suspend
 from kafka_tools import TOOLS, needs_java, run_with_code
 from timing import limit, wait
 
@@ -311,7 +310,7 @@ CHECKS = [
 
 def test_checks_fail_soon_if_the_broker_is_down_or_hangs(image, make_broker):
     hanging = make_broker()
-    hanging.process.send_signal(signal.SIGSTOP)
+    suspend(hanging.process)
     began = time.monotonic()
     running = [image.start(check.format(address)) for check in CHECKS for address in (f"127.0.0.1:{free_port()}", hanging.bootstrap)]
     for process in running:

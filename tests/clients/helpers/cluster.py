@@ -15,7 +15,7 @@ import time
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import BINARY, clean_environment, free_port, show_warnings
+from conftest import BINARY, clean_environment, free_port, show_warnings, suspend
 from kafka import KafkaAdminClient
 from kafka import TopicPartition as KafkaPythonPartition
 from kafka_tools import TOOLS, run
@@ -81,8 +81,11 @@ class Node:
         self.process.wait(30)
 
     def signal(self, number):
-        self.process.send_signal(number)
         self.is_paused = number == signal.SIGSTOP
+        if self.is_paused:
+            suspend(self.process)
+        else:
+            self.process.send_signal(number)
 
     def log_text(self):
         return pathlib.Path(self.log.name).read_text()

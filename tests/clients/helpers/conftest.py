@@ -239,6 +239,12 @@ def fail_writes_beyond(process, position):
     resource.prlimit(process.pid, resource.RLIMIT_FSIZE, (position, resource.RLIM_INFINITY))
 
 
+def suspend(process):
+    """Returns once all its threads have stopped. On a busy machine some run on well after SIGSTOP was sent."""
+    process.send_signal(signal.SIGSTOP)
+    assert os.waitid(os.P_PID, process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT).si_code == os.CLD_STOPPED
+
+
 def clean_environment():
     """Without the developer's settings and profiles."""
     kept = {k: v for k, v in os.environ.items() if not k.startswith("MILLRACE_") or k == "MILLRACE_LOGGING_LEVEL"}

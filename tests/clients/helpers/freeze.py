@@ -29,7 +29,7 @@ from cluster import Cluster
 from commands import run, shown
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import BINARY, PORTS_OF_NODE, Broker
+from conftest import BINARY, PORTS_OF_NODE, Broker, suspend
 from frozen_folders import EXPECTED, FROZEN, KEPT_POINTS, MEMORY, MEMORY_JOURNAL_DIR, OPEN_TO_ALL, PASSWORDS, SETTINGS
 from frozen_folders import digest, partition, read
 from tiering import PAUSED, REMOTE_ONLY, TIERED, Store, Topic
@@ -126,7 +126,7 @@ class Writer:
             value = f"staged record {offset}."
             records = batch([value])
             assert self.client.produce(to.topic, to.partition, records) == OK
-            broker.process.send_signal(signal.SIGSTOP)
+            suspend(broker.process)
             # Bytes 27 to 34 of a Kafka batch are its first timestamp.
             self.expected["records"][name].append([offset, digest(b"key", value.encode(), [], int.from_bytes(records[27:35]))])
             # A write that was submitted before the pause still reaches the journal.

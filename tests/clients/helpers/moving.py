@@ -10,6 +10,7 @@ import threading
 import streams_smoke
 from commands import millrace
 from confluent_kafka import Producer
+from conftest import suspend
 from kafka_tools import TOOLS, run
 from transaction_requests import OK, Client, wait
 
@@ -138,7 +139,7 @@ class Applications:
         self.driver.wait("input", lambda: sum(offsets(self.kafka, "data")) >= count, 300)
 
     def pause_input(self):
-        self.driver.process.send_signal(signal.SIGSTOP)
+        suspend(self.driver.process)
 
     def resume_input(self):
         self.driver.process.send_signal(signal.SIGCONT)

@@ -9,7 +9,7 @@ import struct
 import time
 
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import free_port
+from conftest import free_port, suspend
 from frames import answer, connect, frame, is_closed, request, text
 from logins import start
 from monitoring import get, samples
@@ -18,7 +18,7 @@ from timing import wait
 
 @contextlib.contextmanager
 def paused(broker):
-    broker.process.send_signal(signal.SIGSTOP)
+    suspend(broker.process)
     try:
         yield
     finally:

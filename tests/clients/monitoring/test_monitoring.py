@@ -18,7 +18,7 @@ from cluster import Cluster
 from commands import run
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from conftest import BINARY, ROOT, fail_writes_beyond, free_port
+from conftest import BINARY, ROOT, fail_writes_beyond, free_port, suspend
 from monitoring import get, samples
 from tiering import Store
 from timing import limit, wait
@@ -290,7 +290,7 @@ def test_the_service_file_is_valid(tmp_path):
 
 def test_pauses_of_the_broker_are_listed(monitored):
     broker, port = monitored
-    broker.process.send_signal(signal.SIGSTOP)
+    suspend(broker.process)
     time.sleep(0.4)
     broker.process.send_signal(signal.SIGCONT)
 

@@ -58,6 +58,8 @@ def errors_of(broker, topic, records, **conf):
     return errors
 
 
+# The console parses a schema at a low priority, and its first page waits 1.5 s for that.
+@pytest.mark.alone
 @pytest.mark.parametrize("place", ["value", "header"])
 def test_consume_and_the_console_find_the_schemas_of_pythons_serializers(broker, place):
     conf = {"schema.id.serializer": header_schema_id_serializer} if place == "header" else {}

@@ -144,6 +144,8 @@ def test_a_pipe_gets_the_stored_bytes_unless_a_flag_says_otherwise(cluster, regi
     assert consume(cluster, "copy")[0] == consume(cluster, "avro")[0]
 
 
+# The console decodes at a low priority, and on a busy host the expanding value takes longer than a call may.
+@pytest.mark.alone
 def test_what_cannot_be_decoded_is_shown_as_bytes_with_the_reason(cluster, registry):
     cut_off, good = registry.framed("string", b"\x7e"), registry.framed("string", b"\x04ok")
     registry.faults["/schemas/ids/901"] = lambda handler: handler.respond(302, {}, [("Location", f"{registry.url}/elsewhere")])

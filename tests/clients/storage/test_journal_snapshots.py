@@ -8,6 +8,7 @@ import subprocess
 import pytest
 from commands import start
 from confluent_kafka import Consumer, Producer, TopicPartition
+from conftest import suspend
 from timing import wait
 
 JOURNAL_BYTES = 4 << 20
@@ -42,7 +43,7 @@ class Snapshot:
 
     def __init__(self, process, folder):
         self.folder, self.other = folder, folder.with_name(folder.name + "-other")
-        process.send_signal(signal.SIGSTOP)
+        suspend(process)
         subprocess.run(["cp", "-a", folder, self.other], check=True)
         process.send_signal(signal.SIGCONT)
 
