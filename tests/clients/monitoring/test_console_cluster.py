@@ -21,6 +21,8 @@ from timing import wait
 
 # Records in the partitions of "orders".
 RECORDS = [10, 20, 30]
+# A write-back pads segments to blocks of 4 KiB, so topics with less than a block in each partition have equal sizes.
+RECORD_BYTES = 1_000
 
 
 def filled(cluster):
@@ -32,7 +34,7 @@ def filled(cluster):
     producer = Producer({"bootstrap.servers": cluster.bootstrap})
     for partition, count in enumerate(RECORDS):
         for _ in range(count):
-            producer.produce("orders", b"x" * 100, partition=partition)
+            producer.produce("orders", b"x" * RECORD_BYTES, partition=partition)
         producer.produce("Order-notes", b"x", partition=partition)
     producer.produce("secret", b"x" * 900_000)
     assert producer.flush(60) == 0
@@ -57,7 +59,7 @@ def names(found):
 
 @pytest.mark.parametrize("at", [1, 2])
 def test_any_node_shows_all_nodes_and_counts_no_hidden_topic(cluster, at):
-    found = cluster.until("overview", lambda found: not found["problems"] and found["bytes"] > 3 * 100 * sum(RECORDS), at)
+    found = cluster.until("overview", lambda found: not found["problems"] and found["bytes"] > 3 * RECORD_BYTES * sum(RECORDS), at)
     assert (found["me"], found["topics"], found["partitions"], found["offline"]) == (at, 3, 9, 0)
     assert found["viewer"] == {"principal": "User:ANONYMOUS", "is_restricted": True, "sees_nodes": True}
     assert found["racks"] == [{"name": f"rack-{n}", "nodes": [n]} for n in (1, 2, 3)]
