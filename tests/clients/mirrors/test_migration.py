@@ -408,6 +408,7 @@ def test_the_guide_leads_back_to_kafka(kafka, make_cluster):
     assert records(kafka) == expected
 
 
+@pytest.mark.soak(only=True)
 def test_streams_and_a_plain_group_move_in_the_middle_of_their_work(kafka, make_cluster):
     cluster = start_cluster(make_cluster, 1, ACLS)
     applications = Applications(kafka, cluster)

@@ -7,6 +7,7 @@ import compacted
 import logins
 import pytest
 import streams_smoke
+from conftest import suspend
 from faults import start_cluster
 from group_requests import APIS
 from kafka_tools import needs_java
@@ -106,6 +107,7 @@ def test_a_restore_has_transactions_whole_or_absent_and_offsets_that_agree_with_
 
 
 @needs_java
+@pytest.mark.soak(only=True)
 def test_kafka_streams_is_exact_after_a_restore_in_the_middle_of_its_work(make_cluster, store):
     # The smoke test ends its input with records of the day after tomorrow.
     settings = store.settings(ON_REQUEST | {"log.message.timestamp.after.max.ms": 7 * 86_400_000})
@@ -124,7 +126,7 @@ def test_kafka_streams_is_exact_after_a_restore_in_the_middle_of_its_work(make_c
         return sum(topics["data"].offset(LATEST, index) for index in range(streams_smoke.PARTITIONS))
 
     driver.wait("input", lambda: written() > keys * records // 4)
-    driver.process.send_signal(signal.SIGSTOP)
+    suspend(driver.process)
     before.wait("Streams commits", lambda: streams_smoke.processed(old) > 0)
     take_point(old)
     # An open transaction keeps later points from being taken.
@@ -513,6 +515,7 @@ def test_a_restored_offset_is_not_beyond_the_restored_records(make_site):
     assert site.committed("billing", "back") == len(Topic(site.served, "back").read()) == 4
 
 
+@pytest.mark.soak(only=True)
 def test_more_offsets_are_restored_than_a_report_lists(make_site):
     site = make_site(KEPT | ON_REQUEST)
     Topic.create(site.served, TIERED, 300, name="wide")

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
-from conftest import BINARY, free_port
+from conftest import BINARY, free_port, suspend
 from kafka_tools import LIB, needs_java
 from needs import has
 from programs import BENCH
@@ -46,6 +46,7 @@ def test_a_comparison_fails_if_each_of_its_runs_does(disk_path, tmp_path):
 
 
 @needs_java
+@pytest.mark.soak(only=True)
 def test_a_comparison_fills_the_caches_and_measures_tls_java_and_the_tail(disk_path, tmp_path):
     jars = tmp_path / "kafka-tested"
     shutil.copytree(LIB, jars, copy_function=os.symlink)
@@ -114,6 +115,7 @@ def scale(folder, *args, **options):
     return done.stdout, results, figures
 
 
+@pytest.mark.soak(only=True)
 @pytest.mark.parametrize("case", ["lone", "produce", "backlog"])
 def test_scale_counts_what_a_broker_must_do(disk_path, case):
     java = ["--java", LIB] if has("java") else []
@@ -234,8 +236,7 @@ def test_a_floor_responds_only_after_its_followers(disk_path):
         host, port = leader.split(":")
         with socket.create_connection((host, int(port)), 30) as connection:
             assert produce(connection, b"t", (0, b"x" * 100)) == [0]
-            last.send_signal(signal.SIGSTOP)
-            os.waitid(os.P_PID, last.pid, os.WSTOPPED)
+            suspend(last)
             with ThreadPoolExecutor() as pool:
                 producing = pool.submit(produce, connection, b"t", (0, b"x" * 100))
                 is_early = bool(wait([producing], 0.5).done)
