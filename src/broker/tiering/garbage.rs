@@ -85,6 +85,8 @@ pub(super) fn change(before: &Catalog, after: &Catalog) -> CatalogDifference {
     // A leader raises the generation after a failed upload, so that its objects can go.
     let has_failed =
         steps > 0 && (&before.parts, before.released, before.role) == (&after.parts, after.released, after.role);
+    // It cannot do that once the topic's settings ask for another role.
+    let has_ended_role = before.role != Role::Off && before.role != after.role;
     // A change of the role empties a catalog, and a tier then begins again at the log's start.
     let continues_tier = |first: &TierPart| {
         (before.role, after.role) == (Role::Tier, Role::Tier)
@@ -93,7 +95,7 @@ pub(super) fn change(before: &Catalog, after: &Catalog) -> CatalogDifference {
     let is_joined = (after.parts.first()).is_some_and(|first| continues_tier(first) || !lacks(&before.parts, first));
     CatalogDifference {
         pages: after.parts.iter().filter(is_new_page).copied().collect(),
-        may_hide: has_failed || steps > 1 && !is_joined,
+        may_hide: has_failed || has_ended_role || steps > 1 && !is_joined,
         gone,
     }
 }
@@ -279,6 +281,18 @@ mod tests {
             after.parts[0].id.generation = after.generation - 1;
             assert!(change(&before, &after).may_hide, "{role:?}");
         }
+    }
+
+    #[test]
+    fn the_end_of_a_role_may_hide_an_upload_that_was_refused() {
+        let may_hide = |before: &Catalog, role| {
+            let mut after = before.emptied(role);
+            after.generation += 1;
+            change(before, &after).may_hide
+        };
+        assert!(may_hide(&catalog(Role::Backup, &[10]), Role::Tier));
+        assert!(may_hide(&catalog(Role::Tier, &[10]), Role::Off));
+        assert!(!may_hide(&Catalog::default(), Role::Backup));
     }
 
     #[test]

@@ -7,6 +7,7 @@ import random
 import struct
 import time
 
+import commands
 import compacted
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
@@ -397,6 +398,20 @@ def test_tiering_is_turned_on_for_a_topic_with_history_and_off_again(broker, sto
     topic.configure(TIERED)
     topic.release()
     assert topic.offset(EARLIEST) == 50 and topic.read() == topic.values[0][50:]
+
+
+def test_an_upload_that_a_change_of_tiering_overtakes_leaves_no_object(make_broker, tmp_path):
+    store, rate = Store(tmp_path), "remote.log.manager.copy.max.bytes.per.second"
+    broker = make_broker(settings=store.settings({rate: 1}))
+    topic = Topic.create(broker, {"retention.ms": -1})
+    topic.add(size=1_000)
+    # The backup's upload begins, and waits for the rate. The tier uploads nothing.
+    time.sleep(QUIET_S)
+    topic.configure(TIERED | {"remote.copy.lag.ms": 3_600_000})
+    commands.run(broker, "config", "set", "broker", "default", f"{rate}=1000000000")
+    time.sleep(QUIET_S)
+    store.wait_until_gone(topic)
+    assert topic.read() == topic.values[0]
 
 
 def test_a_topic_that_copies_no_more_keeps_both_tiers(broker, store):
