@@ -30,7 +30,7 @@ The first form runs all parts, and one round of `programs`. Each part also runs 
     killed and partitions move
   - Streams and a plain group that move from three nodes of Apache Kafka with a mirror, while leaders
     are killed on both sides
-  - Streams across a restore from the object store
+  - Streams across a restore from the object store, and a restore of more offsets than its report lists
   - moves from Kafka 2.8 and 3.9, which come from Maven Central: `programs 1 -k old_kafka` runs only those
   - the test suites of Kafka, franz-go and kafka-python, and a schema registry, Apicurio
   - Confluent's serializers for Go, and writers to the schema registry while its leader is killed
