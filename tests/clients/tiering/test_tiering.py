@@ -403,7 +403,7 @@ def test_tiering_is_turned_on_for_a_topic_with_history_and_off_again(broker, sto
 def test_an_upload_that_a_change_of_tiering_overtakes_leaves_no_object(make_broker, tmp_path):
     store, rate = Store(tmp_path), "remote.log.manager.copy.max.bytes.per.second"
     broker = make_broker(settings=store.settings({rate: 1}))
-    topic = Topic.create(broker, {"retention.ms": -1})
+    topic = Topic.create(broker, {"retention.ms": -1, "remote.storage.backup": "true"})
     topic.add(size=1_000)
     # The backup's upload begins, and waits for the rate. The tier uploads nothing.
     time.sleep(QUIET_S)
