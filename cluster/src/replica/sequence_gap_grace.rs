@@ -35,6 +35,9 @@ const UNKNOWN_MAX: usize = 1_000;
 #[derive(Clone, Debug)]
 pub struct SequenceGapGrace {
     until: i64,
+    /// Until when a producer that the log does not know is kept out at least once. A pause of the
+    /// leader can use up a short grace while batches wait in their sockets.
+    until_for_new: i64,
     /// Until when `unknown` counts. Their batches are kept out to the end of the grace, and those
     /// that were in flight then come again only after it.
     until_for_unknown: i64,
@@ -47,6 +50,7 @@ impl SequenceGapGrace {
     /// Nothing was kept out.
     pub const NONE: Self = Self {
         until: i64::MIN,
+        until_for_new: i64::MIN,
         until_for_unknown: i64::MIN,
         unknown: BTreeMap::new(),
     };
@@ -56,6 +60,7 @@ impl SequenceGapGrace {
     pub fn at(now: i64, span: i64) -> Self {
         Self {
             until: now + span,
+            until_for_new: now + span,
             until_for_unknown: now + 2 * span,
             unknown: BTreeMap::new(),
         }
@@ -87,6 +92,7 @@ impl SequenceGapGrace {
         let keeps_out = match &next {
             Some(next) if !is_known && comes_before(**next, base) => return true,
             Some(_) if is_known => producers.misses_before(batch),
+            None if !is_known && has_room && now < self.until_for_new => producers.misses_before(batch),
             _ => !is_over && producers.misses_before(batch),
         };
         match next {

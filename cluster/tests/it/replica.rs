@@ -413,6 +413,19 @@ fn an_unknown_producer_begins_with_the_first_batch_that_was_kept_out() {
 }
 
 #[test]
+fn an_unknown_producer_is_kept_out_once_if_a_pause_has_used_up_the_first_grace() {
+    let mut replica = Replica::new(NodeId(0), TIMING);
+    replica.assign(&image(0, 0, &[0, 1, 2]), 2, CommitRule::default(), 0);
+    let begin = |log: FollowerLog<'_>| replica.begin_leading(LeaderEpoch(0), log, Offset(0), 0);
+    assert!(with_log(0, begin));
+    let mut check = |base_sequence, now| check_sequence(&mut replica, base_sequence, now);
+    // Batches 0 and 1 were refused before the leadership began. The next two have waited in the socket.
+    assert_eq!(check(2, 200), Err(ReplicaError::SequenceGap));
+    assert_eq!(check(3, 200), Err(ReplicaError::SequenceGap));
+    assert_eq!(check(0, 210), Ok(()));
+}
+
+#[test]
 fn a_leader_is_settled_until_a_follower_lags_or_lacks_the_high_watermark() {
     let mut replica = leading(10, &[0, 1, 2]);
     assert!(!replica.leader().expect("it leads").is_settled(), "nobody has answered");
