@@ -91,9 +91,8 @@ pub enum Bug {
     /// A leader reports a sequence gap where it refused a batch because too few replicas were in
     /// sync.
     NoGraceAfterRefusal,
-    /// A leader that does not know a producer takes any of its batches as the first once the grace
-    /// is over, also if it has just kept out the one before.
-    AnyFirstAfterGrace,
+    /// A leader that does not know a producer takes any of its batches as the first.
+    AnyFirstBatch,
     /// A follower carries out late orders to truncate its log.
     ObeyLateOrders,
     /// The high watermark checkpoint holds the durable end.

@@ -254,7 +254,7 @@ impl World {
             return self.answer_at(Reply::Again);
         }
         let in_sequence = match bug {
-            Bug::AnyFirstAfterGrace => (n.replica.clone()).check_sequence(&n.producers, [&sent.info()], now),
+            Bug::AnyFirstBatch if !n.producers.knows(sent.id()) => Ok(()),
             _ => n.replica.check_sequence(&n.producers, [&sent.info()], now),
         };
         if bug != Bug::NoGraceAfterElection && in_sequence.is_err() {

@@ -70,7 +70,7 @@ fn planted_mistakes_are_found() {
         Bug::AcceptZombieCommits,
         Bug::NoGraceAfterElection,
         Bug::NoGraceAfterRefusal,
-        Bug::AnyFirstAfterGrace,
+        Bug::AnyFirstBatch,
         Bug::ObeyLateOrders,
         Bug::CheckpointDurableEnd,
         Bug::AckDeletionEarly,

@@ -4,13 +4,16 @@
 //! flight. OUT_OF_ORDER_SEQUENCE_NUMBER would make librdkafka renumber its batches, and so write
 //! duplicates of those that were appended but not acknowledged.
 //!
+//! The log accepts any sequence number from a producer that it does not know. If earlier batches of
+//! that producer were rejected, an acknowledgement would make it treat them as written. No time is
+//! long enough to rule that out, so the leader has it send its batches again, from the oldest.
+//!
 //! # Invariants
 //!
 //! - For a few seconds after either event, a sequence gap gets NOT_LEADER_OR_FOLLOWER. The producer
 //!   then sends all its batches again, in order.
-//! - A producer that the log does not know must resume with its first rejected batch. The log
-//!   accepts any sequence number from such a producer, which would then treat its earlier batches
-//!   as written.
+//! - At any time, a producer that the log does not know begins with 0, or with the retry of a batch
+//!   that was kept out.
 
 use std::collections::BTreeMap;
 
@@ -26,98 +29,125 @@ pub const SPAN_MS: i64 = 10_000;
 /// for the whole grace.
 const FIRST_DIVISOR: i64 = 5;
 
-/// Producers whose first batch that was kept out is remembered, per partition. Of further ones the
-/// log takes any batch as the first once the grace is over.
-const UNKNOWN_MAX: usize = 1_000;
+/// A batch that comes again within this part of a span is no retry, but a copy from a connection
+/// that its producer has given up. Clients back off for longer.
+const RETRY_DIVISOR: i64 = 200;
+
+/// Spans for which a retry is expected. A producer that backs off for longer never gets in.
+const EXPECTED_SPANS: i64 = 30;
+
+/// Retries that are expected at a time, per partition. Further unknown producers wait for a place.
+const EXPECTED_MAX: usize = 1_000;
+
+/// What a producer sends next that the log did not know when its batch was kept out.
+#[derive(Clone, Copy, Debug)]
+struct Expected {
+    sequence: i32,
+    kept_out_at: i64,
+}
 
 /// Until when producers may still send again what was kept out of a partition's log, from the view
 /// of its leader: ms by any clock that does not jump.
 #[derive(Clone, Debug)]
 pub struct SequenceGapGrace {
+    /// See [`SPAN_MS`].
+    span: i64,
     until: i64,
-    /// Until when a producer that the log does not know is kept out at least once. A pause of the
-    /// leader can use up a short grace while batches wait in their sockets.
-    until_for_new: i64,
-    /// Until when `unknown` counts. Their batches are kept out to the end of the grace, and those
-    /// that were in flight then come again only after it.
-    until_for_unknown: i64,
-    /// Producers that the log did not know when their batches were kept out, with the sequence number
-    /// that it takes next.
-    unknown: BTreeMap<(ProducerId, ProducerEpoch), i32>,
+    expected: BTreeMap<(ProducerId, ProducerEpoch), Expected>,
+    expected_until: i64,
 }
 
 impl SequenceGapGrace {
-    /// Nothing was kept out.
-    pub const NONE: Self = Self {
-        until: i64::MIN,
-        until_for_new: i64::MIN,
-        until_for_unknown: i64::MIN,
-        unknown: BTreeMap::new(),
-    };
-
-    /// Something is, or may have been, kept out at `now`; producers know `span` ms later.
-    #[must_use]
-    pub fn at(now: i64, span: i64) -> Self {
+    /// Nothing was kept out. Producers know of a rejection `span` ms after it.
+    pub(crate) fn new(span: i64) -> Self {
         Self {
-            until: now + span,
-            until_for_new: now + span,
-            until_for_unknown: now + 2 * span,
-            unknown: BTreeMap::new(),
+            span,
+            until: i64::MIN,
+            expected: BTreeMap::new(),
+            expected_until: i64::MIN,
         }
     }
 
-    /// A leadership begins at `now`. Its grace is `span` ms, or a fifth of that if it is the
-    /// partition's first one.
-    #[must_use]
-    pub(crate) fn of_leadership(is_first: bool, now: i64, span: i64) -> Self {
-        let until = now + if is_first { span / FIRST_DIVISOR } else { span };
-        Self {
-            until,
-            ..Self::at(now, span)
-        }
+    /// Something is, or may have been, kept out at `now`. That may be an expected retry.
+    pub(crate) fn begin(&mut self, now: i64) {
+        self.until = now + self.span;
+        self.expected.clear();
+    }
+
+    /// A partition's first leadership begins at `now`.
+    pub(crate) fn begin_first(&mut self, now: i64) {
+        self.begin(now);
+        self.until = now + self.span / FIRST_DIVISOR;
     }
 
     /// Whether `batch` is not what follows, perhaps because batches that its producer sent before
     /// it were kept out.
     pub(crate) fn keeps_out(&mut self, producers: &ProducerStates, batch: &BatchInfo, now: i64) -> bool {
-        if now >= self.until_for_unknown {
-            self.unknown.clear();
+        if now >= self.expected_until && !self.expected.is_empty() {
+            self.expected.clear();
+        }
+        let producer = (batch.producer_id, batch.producer_epoch);
+        let expected = self.expected.get(&producer).copied();
+        let has_gap = producers.misses_before(batch);
+        if !has_gap && expected.is_none() {
             return false;
         }
-        let is_over = now >= self.until;
-        let producer = (batch.producer_id, batch.producer_epoch);
-        let (base, is_known) = (batch.base_sequence, producers.knows_last_batch(batch.producer_id));
-        let has_room = self.unknown.len() < UNKNOWN_MAX;
-        let next = self.unknown.get_mut(&producer);
-        let keeps_out = match &next {
-            Some(next) if !is_known && comes_before(**next, base) => return true,
-            Some(_) if is_known => producers.misses_before(batch),
-            None if !is_known && has_room && now < self.until_for_new => producers.misses_before(batch),
-            _ => !is_over && producers.misses_before(batch),
+        let sequence = batch.base_sequence;
+        let is_known = producers.knows_last_batch(batch.producer_id);
+        let is_recent = expected.is_some_and(|expected| expected.is_recent(self.span, now));
+        let keeps_out = match expected {
+            _ if is_known => has_gap && (now < self.until || is_recent),
+            Some(expected) if is_recent && comes_before(expected.sequence, sequence) => true,
+            _ if !has_gap => false,
+            Some(expected) if expected.sequence == sequence => {
+                now < self.until.max(expected.kept_out_at + self.span / RETRY_DIVISOR)
+            }
+            _ => {
+                self.expect(producers, batch, now);
+                true
+            }
         };
-        match next {
-            Some(next) if keeps_out && !is_known => *next = base,
-            Some(next) if !keeps_out => {
-                // The log may forget the producer once more.
-                let behind = base.wrapping_add(batch.record_count) & i32::MAX;
-                if comes_before(*next, behind) {
-                    *next = behind;
-                }
-            }
-            None if keeps_out && !is_known && has_room => {
-                self.unknown.insert(producer, base);
-            }
-            _ => {}
-        }
         if keeps_out {
-            assert!(
-                is_known || !has_room || self.unknown.get(&producer) == Some(&base),
-                "the log would take any batch of {producer:?} in place of number {base}"
-            );
-        } else {
-            debug_assert!(is_over || !producers.misses_before(batch), "{batch:?} passes a gap");
+            return true;
         }
-        keeps_out
+        let is_retry = expected.is_some_and(|expected| expected.sequence == sequence);
+        assert!(
+            !has_gap || now >= self.until && (is_known || is_retry),
+            "{batch:?} passes a gap"
+        );
+        // The log may forget the producer once more.
+        let behind = sequence.wrapping_add(batch.record_count) & i32::MAX;
+        if let Some(expected) = self.expected.get_mut(&producer)
+            && comes_before(expected.sequence, behind)
+        {
+            expected.sequence = behind;
+        }
+        false
+    }
+
+    /// Notes that `batch` is kept out, if there is room.
+    fn expect(&mut self, producers: &ProducerStates, batch: &BatchInfo, now: i64) {
+        let producer = (batch.producer_id, batch.producer_epoch);
+        self.expected.remove(&producer);
+        if self.expected.len() >= EXPECTED_MAX {
+            (self.expected).retain(|(id, _), one| one.is_recent(self.span, now) && !producers.knows_last_batch(*id));
+        }
+        if self.expected.len() < EXPECTED_MAX {
+            let expected = Expected {
+                sequence: batch.base_sequence,
+                kept_out_at: now,
+            };
+            self.expected.insert(producer, expected);
+            self.expected_until = now + EXPECTED_SPANS * self.span;
+        }
+    }
+}
+
+impl Expected {
+    /// Whether batches that were in flight behind the expected one may still come. The grace keeps a retry out for up
+    /// to a span, and they take up to another.
+    fn is_recent(self, span: i64, now: i64) -> bool {
+        now < self.kept_out_at + 2 * span
     }
 }
 
@@ -125,10 +155,4 @@ impl SequenceGapGrace {
 /// 0.
 fn comes_before(a: i32, b: i32) -> bool {
     (1..1 << 30).contains(&(b.wrapping_sub(a) & i32::MAX))
-}
-
-impl Default for SequenceGapGrace {
-    fn default() -> Self {
-        Self::NONE
-    }
 }

@@ -134,7 +134,7 @@ impl Replica {
             timing,
             epoch: LeaderEpoch::NONE,
             role: Role::None,
-            gap_grace: SequenceGapGrace::NONE,
+            gap_grace: SequenceGapGrace::new(timing.gap_grace_ms),
             last_status: LastStatus::default(),
             trust: Trust::Complete,
             rule: CommitRule::default(),
@@ -320,8 +320,10 @@ impl Replica {
 
     fn expect_gaps_of_predecessor(&mut self, image: &PartitionImage, now_ms: i64) {
         // The metadata counts the changes of a partition since its creation.
-        let is_first = image.partition_epoch == 0;
-        self.gap_grace = SequenceGapGrace::of_leadership(is_first, now_ms, self.timing.gap_grace_ms);
+        match image.partition_epoch {
+            0 => self.gap_grace.begin_first(now_ms),
+            _ => self.gap_grace.begin(now_ms),
+        }
     }
 
     /// The replica leaves this node: it has no role any more.
@@ -429,7 +431,8 @@ impl Replica {
     }
 
     /// Fails if batches that a producer sent before one of these may still have to come again: they
-    /// were in flight to the previous leader, or were refused here a moment ago.
+    /// were in flight to the previous leader, or were refused here a moment ago, or the log does not
+    /// know the producer and has not asked for a retry yet.
     ///
     /// # Errors
     /// [`ReplicaError::SequenceGap`].
@@ -449,7 +452,7 @@ impl Replica {
     /// Notes that a batch was refused that its producer will send again: later batches of that
     /// producer are no gap for a while.
     pub fn refused(&mut self, now_ms: i64) {
-        self.gap_grace = SequenceGapGrace::at(now_ms, self.timing.gap_grace_ms);
+        self.gap_grace.begin(now_ms);
     }
 
     /// Fails if too few replicas are in sync for a batch that is to be acknowledged by all of them,

@@ -349,13 +349,22 @@ fn metadata_that_comes_before_a_leadership_begins_counts() {
 
 /// Checks a batch of a producer that the log does not know.
 fn check_sequence(replica: &mut Replica, base_sequence: i32, now: i64) -> Result<(), ReplicaError> {
+    check_sequence_of(replica, 7, base_sequence, now)
+}
+
+fn check_sequence_of(
+    replica: &mut Replica,
+    producer_id: i64,
+    base_sequence: i32,
+    now: i64,
+) -> Result<(), ReplicaError> {
     let batch = BatchInfo {
         attributes: 0,
         last_offset_delta: 0,
         base_timestamp: 0,
         min_timestamp: 0,
         max_timestamp: 0,
-        producer_id: 7,
+        producer_id,
         producer_epoch: 0,
         base_sequence,
         record_count: 1,
@@ -368,12 +377,14 @@ fn a_producer_is_asked_to_retry_what_may_follow_batches_in_flight() {
     // Batches 0 to 4 of this producer were in flight to the previous leader.
     let check = |replica: &mut Replica, now| check_sequence(replica, 5, now);
     let mut replica = leading(10, &[0, 1]);
+    assert_eq!(check(&mut replica, 0), Err(ReplicaError::SequenceGap));
     assert_eq!(check(&mut replica, 499), Err(ReplicaError::SequenceGap));
     assert_eq!(check(&mut replica, 500), Ok(()), "the log decides from now on");
 
     // So is one that follows a refused batch.
     replica.assign(&image(1, 2, &[0]), 2, CommitRule::default(), 600);
     replica.check_in_sync(2, 600).expect_err("one replica is in sync");
+    assert_eq!(check(&mut replica, 600), Err(ReplicaError::SequenceGap));
     assert_eq!(check(&mut replica, 1_099), Err(ReplicaError::SequenceGap));
     assert_eq!(check(&mut replica, 1_100), Ok(()));
 
@@ -386,6 +397,7 @@ fn a_producer_is_asked_to_retry_what_may_follow_batches_in_flight() {
         Offset(0),
         0
     )));
+    assert_eq!(check(&mut first, 0), Err(ReplicaError::SequenceGap));
     assert_eq!(check(&mut first, 99), Err(ReplicaError::SequenceGap));
     assert_eq!(check(&mut first, 100), Ok(()));
 }
@@ -398,10 +410,16 @@ fn an_unknown_producer_begins_with_the_first_batch_that_was_kept_out() {
     assert_eq!(check(5, 499), Err(ReplicaError::SequenceGap));
     assert_eq!(check(6, 500), Err(ReplicaError::SequenceGap), "5 comes again");
     assert_eq!(check(5, 501), Ok(()));
-    assert_eq!(check(4, 501), Ok(()), "it was in flight to the previous leader");
     // The log has forgotten it once more.
-    assert_eq!(check(7, 999), Err(ReplicaError::SequenceGap), "6 comes next");
-    assert_eq!(check(7, 1_000), Ok(()), "the producer has given 6 up");
+    assert_eq!(check(6, 502), Ok(()));
+    assert_eq!(check(8, 999), Err(ReplicaError::SequenceGap), "7 comes next");
+    assert_eq!(check(8, 1_498), Err(ReplicaError::SequenceGap));
+    assert_eq!(
+        check(8, 1_499),
+        Err(ReplicaError::SequenceGap),
+        "from here 8 is expected"
+    );
+    assert_eq!(check(8, 1_510), Ok(()), "the producer has given 7 up");
 
     // Sequence numbers wrap.
     replica.refused(2_000);
@@ -413,16 +431,52 @@ fn an_unknown_producer_begins_with_the_first_batch_that_was_kept_out() {
 }
 
 #[test]
-fn an_unknown_producer_is_kept_out_once_if_a_pause_has_used_up_the_first_grace() {
-    let mut replica = Replica::new(NodeId(0), TIMING);
-    replica.assign(&image(0, 0, &[0, 1, 2]), 2, CommitRule::default(), 0);
-    let begin = |log: FollowerLog<'_>| replica.begin_leading(LeaderEpoch(0), log, Offset(0), 0);
-    assert!(with_log(0, begin));
-    let mut check = |base_sequence, now| check_sequence(&mut replica, base_sequence, now);
-    // Batches 0 and 1 were refused before the leadership began. The next two have waited in the socket.
-    assert_eq!(check(2, 200), Err(ReplicaError::SequenceGap));
-    assert_eq!(check(3, 200), Err(ReplicaError::SequenceGap));
-    assert_eq!(check(0, 210), Ok(()));
+fn an_unknown_producer_begins_with_0_or_a_retry_however_late_it_comes() {
+    const GAP: Result<(), ReplicaError> = Err(ReplicaError::SequenceGap);
+    for late in [500_i64, 999, 1_000, 86_400_000] {
+        let mut replica = leading(10, &[0, 1]);
+        let mut check = |id, sequence, now| check_sequence_of(&mut replica, id, sequence, late + now);
+        // Batches 0 and 1 were refused before the leadership began. The next two have waited in a socket.
+        assert_eq!([check(1, 2, 0), check(1, 3, 0)], [GAP, GAP]);
+        assert_eq!(check(1, 2, 1), GAP, "this copy has waited in another socket");
+        assert_eq!(check(1, 0, 10), Ok(()));
+
+        // This producer was forgotten, and its oldest batch is 4.
+        assert_eq!(check(2, 5, 20), GAP);
+        assert_eq!([check(2, 4, 30), check(2, 5, 30)], [GAP, GAP]);
+        assert_eq!([check(2, 4, 40), check(2, 5, 40)], [Ok(()), Ok(())]);
+
+        // This one is slow, and the next one slower than a retry is expected.
+        assert_eq!([check(3, 5, 50), check(4, 5, 50)], [GAP, GAP]);
+        assert_eq!(check(3, 5, 15_049), Ok(()));
+        assert_eq!(check(4, 5, 15_050), GAP);
+    }
+}
+
+#[test]
+fn a_refusal_between_two_attempts_asks_for_a_third() {
+    let mut replica = leading(10, &[0, 1]);
+    assert_eq!(check_sequence(&mut replica, 2, 1_000), Err(ReplicaError::SequenceGap));
+    // The retry of batch 0 is refused, and that of batch 2 is late.
+    replica.refused(1_100);
+    assert_eq!(check_sequence(&mut replica, 2, 5_000), Err(ReplicaError::SequenceGap));
+}
+
+#[test]
+fn more_unknown_producers_than_retries_are_expected_get_in_by_turns() {
+    let mut replica = leading(10, &[0, 1]);
+    let mut waiting = Vec::from_iter(0..2_500);
+    for (now, left) in [
+        (1_000, 2_500),
+        (1_100, 1_500),
+        (2_000, 1_500),
+        (2_100, 500),
+        (3_000, 500),
+        (3_100, 0),
+    ] {
+        waiting.retain(|id| check_sequence_of(&mut replica, *id, 5, now).is_err());
+        assert_eq!(waiting.len(), left, "at {now}");
+    }
 }
 
 #[test]

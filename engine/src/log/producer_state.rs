@@ -232,8 +232,8 @@ impl ProducerStates {
         }
         match self.get(batch.producer_id) {
             Some(entry) if batch.producer_epoch == entry.epoch => {
-                let there = entry.window.iter().any(|b| b.first_sequence == batch.base_sequence);
-                !there && add_sequence(entry.last_sequence(), 1) != batch.base_sequence
+                add_sequence(entry.last_sequence(), 1) != batch.base_sequence
+                    && !entry.window.iter().any(|b| b.first_sequence == batch.base_sequence)
             }
             Some(entry) => batch.producer_epoch > entry.epoch && batch.base_sequence != 0,
             None => batch.base_sequence != 0,

@@ -59,6 +59,14 @@ pub(super) fn outlast_first_grace(scene: &mut Scene) {
     scene.wait(SPAN_MS);
 }
 
+/// The second batch of an unknown producer is kept out. Without a grace, its retry would get in.
+pub(super) fn expect_grace(scene: &mut Scene, node: usize, producer_id: i64) {
+    for _ in 0..2 {
+        assert_eq!(send_once(scene, node, producer_id, 1), Err(NotLeaderOrFollower));
+        scene.wait(100);
+    }
+}
+
 #[test]
 fn a_batch_that_a_closed_topic_refused_is_not_overtaken_once_the_topic_opens_again() {
     let scene = &mut Scene::new(Plan::new(1));
@@ -76,9 +84,22 @@ fn a_batch_that_a_closed_topic_refused_is_not_overtaken_once_the_topic_opens_aga
         .apply(0, vec![closed().remove()])
         .expect("there is a quorum");
     scene.wait(100);
-    assert_eq!(send_once(scene, 0, 1, 1), Err(NotLeaderOrFollower));
+    expect_grace(scene, 0, 1);
     assert_eq!(send_once(scene, 0, 1, 0), Ok(Offset(0)));
     assert_eq!(send_once(scene, 0, 1, 1), Ok(Offset(1)));
+}
+
+#[test]
+fn an_unknown_producer_begins_with_0_or_a_retry_long_after_any_grace() {
+    let scene = &mut Scene::new(Plan::new(1));
+    scene.wait(3 * SPAN_MS);
+    // The first producer has an earlier batch, and the second was forgotten.
+    assert_eq!(send_once(scene, 0, 1, 1), Err(NotLeaderOrFollower));
+    assert_eq!(send_once(scene, 0, 2, 9), Err(NotLeaderOrFollower));
+    scene.wait(100);
+    assert_eq!(send_once(scene, 0, 1, 0), Ok(Offset(0)));
+    assert_eq!(send_once(scene, 0, 1, 1), Ok(Offset(1)));
+    assert_eq!(send_once(scene, 0, 2, 9), Ok(Offset(2)));
 }
 
 #[test]

@@ -22,7 +22,7 @@ use uuid::Uuid;
 use super::{
     Scene,
     member::Member,
-    retries::{outlast_first_grace, send_once},
+    retries::{expect_grace, outlast_first_grace, send_once},
     steps::{first_partition, freeze, latest_offset, poll, recover, topic_on, wait_for_isr},
     writer::{GROUP_LOG, Protocol, TRANSACTION_LOG, Writer, settled},
 };
@@ -131,7 +131,7 @@ fn a_stalled_leader_takes_batches_in_order_once_its_followers_are_back() {
     poll(scene, "the first write is committed", |scene| {
         latest_offset(scene, LEADER, key(0)) == Ok(1)
     });
-    assert_eq!(send_once(scene, LEADER, 2, 1), Err(NotLeaderOrFollower));
+    expect_grace(scene, LEADER, 2);
     assert_eq!(send_once(scene, LEADER, 2, 0), Ok(Offset(1)));
     assert_eq!(send_once(scene, LEADER, 2, 1), Ok(Offset(2)));
     assert_eq!(send_once(scene, LEADER, 1, 0), Ok(Offset(0)));
