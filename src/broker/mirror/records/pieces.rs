@@ -41,13 +41,15 @@ fn first_batch(bytes: &[u8], from: Offset) -> Option<(usize, End)> {
 pub(super) fn cut(mut records: Bytes, bytes_max: usize, memory_max: usize) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut end = None::<End>;
-    let (mut len, mut memory) = (0, 0);
+    let mut len = 0;
+    let mut memory = 0;
     while let Some((batch_len, batch_end)) = first_batch(&records[len..], end.map_or(Offset(0), |end| end.offset)) {
         let batch_memory = FetchedBatch::memory_for(batch_len);
         if len > 0 && (len + batch_len > bytes_max || memory + batch_memory > memory_max) {
             let records = records.split_to(len);
             pieces.push(Piece { records, end });
-            (len, memory) = (0, 0);
+            len = 0;
+            memory = 0;
         }
         len += batch_len;
         memory += batch_memory;
