@@ -1,58 +1,34 @@
 """A librdkafka producer goes on after it has aborted while a request was waiting for its retry. A
 proxy loses that request or its response, as a failover does."""
 
-import contextlib
 import logging
-import socket
-import socketserver
-import struct
 import threading
 
 import pytest
 from confluent_kafka import KafkaException, Producer
+from request_proxy import PRODUCE, api_of, proxied
 from timing import wait
 from transaction_requests import Client
 
-PRODUCE, ADD_PARTITIONS_TO_TXN = 0, 24
-
-
-def frames(connection):
-    with connection.makefile("rb") as file:
-        while len(length := file.read(4)) == 4:
-            yield length + file.read(struct.unpack(">i", length)[0])
-
-
-class LossyProxy(socketserver.BaseRequestHandler):
-    """Closes the connection at the next request of `server.lost_api`. Only a Produce request reaches the broker."""
-
-    def handle(self):
-        server = self.server
-        with socket.create_connection(("127.0.0.1", server.broker_port)) as broker, contextlib.suppress(OSError):
-            responses = frames(broker)
-            for request in frames(self.request):
-                (api,) = struct.unpack(">h", request[4:6])
-                is_lost = api == server.lost_api and not server.has_lost.is_set()
-                if not is_lost or api == PRODUCE:
-                    broker.sendall(request)
-                    response = next(responses, b"")
-                if is_lost:
-                    server.has_lost.set()
-                    return
-                self.request.sendall(response)
+ADD_PARTITIONS_TO_TXN = 24
 
 
 @pytest.mark.parametrize("lost_api", [PRODUCE, ADD_PARTITIONS_TO_TXN])
 def test_a_producer_survives_an_abort_before_a_retry(make_broker, caplog, lost_api):
     caplog.set_level(logging.INFO, "producer")
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), LossyProxy) as proxy:
-        proxy.daemon_threads = True
-        proxy.lost_api = None
-        proxy.has_lost = threading.Event()
-        front = f"127.0.0.1:{proxy.server_address[1]}"
-        command = make_broker(settings={"advertised.listeners": f"PLAINTEXT://{front}"}).process.args
-        # The broker's `port` is the advertised one.
-        proxy.broker_port = int(command[command.index("--kafka-listen") + 1].split(":")[1])
-        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+    is_armed, has_lost = threading.Event(), threading.Event()
+
+    def responses_to(requests, ask):
+        """Ends at the next request of `lost_api`. Only a Produce request reaches the broker."""
+        for request in requests:
+            if api_of(request) == lost_api and is_armed.is_set() and not has_lost.is_set():
+                if lost_api == PRODUCE:
+                    ask(request)
+                has_lost.set()
+                return
+            yield ask(request)
+
+    with proxied(make_broker, responses_to) as front:
         client = Client(front)
         topic = client.create(1)
         backoff = {"retry.backoff.ms": 1_000, "retry.backoff.max.ms": 1_000}
@@ -70,12 +46,12 @@ def test_a_producer_survives_an_abort_before_a_retry(make_broker, caplog, lost_a
 
         producer.init_transactions(60)
         commit("first")
-        proxy.lost_api = lost_api
+        is_armed.set()
         producer.begin_transaction()
         producer.produce(topic, "aborted")
         # librdkafka never ends an abort if a request that was in flight at its start fails later.
         wait("the producer notices the loss", has_noticed_the_loss)
-        assert proxy.has_lost.is_set()
+        assert has_lost.is_set()
         producer.abort_transaction(60)
         try:
             commit("second")
@@ -85,4 +61,3 @@ def test_a_producer_survives_an_abort_before_a_retry(make_broker, caplog, lost_a
             commit("second")
         assert client.settled(topic) == ["first", "second"]
         client.close()
-        proxy.shutdown()
