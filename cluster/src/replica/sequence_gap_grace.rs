@@ -7,6 +7,8 @@
 //! The log accepts any sequence number from a producer that it does not know. If earlier batches of
 //! that producer were rejected, an acknowledgement would make it treat them as written. No time is
 //! long enough to rule that out, so the leader has it send its batches again, from the oldest.
+//! That holds only if a second rejection of the earlier batches begins a grace, so each retriable
+//! cause that can come and go must.
 //!
 //! # Invariants
 //!
@@ -15,7 +17,7 @@
 //! - At any time, a producer that the log does not know begins with 0, or with the retry of a batch
 //!   that was kept out.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use millrace_engine::{ProducerEpoch, ProducerId, kafka_batch::BatchInfo, log::ProducerStates};
 
@@ -30,8 +32,12 @@ pub const SPAN_MS: i64 = 10_000;
 const FIRST_DIVISOR: i64 = 5;
 
 /// A batch that comes again within this part of a span is no retry, but a copy from a connection
-/// that its producer has given up. Clients back off for longer.
+/// that its producer has given up.
 const RETRY_DIVISOR: i64 = 200;
+
+/// How long the response to a batch that was kept out must wait, so that its retry counts as one.
+/// Some clients retry only three times, and at once.
+pub const RESPONSE_DELAY: Duration = Duration::from_millis((SPAN_MS / RETRY_DIVISOR) as u64);
 
 /// Spans for which a retry is expected. A producer that backs off for longer never gets in.
 const EXPECTED_SPANS: i64 = 30;

@@ -139,7 +139,7 @@ impl AppendingClient for Nobody {
 /// The source of an append's batches, which decides how their sequence numbers are checked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Origin {
-    /// A client. A producer that the log does not know may begin with any sequence number.
+    /// A client. A producer that the log does not know may begin with any sequence number, at its retry.
     Client,
     /// A client under version 2 of the transaction protocol, which begins at 0 (KIP-890).
     StrictClient,

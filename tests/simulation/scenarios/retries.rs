@@ -63,7 +63,6 @@ pub(super) fn outlast_first_grace(scene: &mut Scene) {
 pub(super) fn expect_grace(scene: &mut Scene, node: usize, producer_id: i64) {
     for _ in 0..2 {
         assert_eq!(send_once(scene, node, producer_id, 1), Err(NotLeaderOrFollower));
-        scene.wait(100);
     }
 }
 
@@ -96,10 +95,9 @@ fn an_unknown_producer_begins_with_0_or_a_retry_long_after_any_grace() {
     // The first producer has an earlier batch, and the second was forgotten.
     assert_eq!(send_once(scene, 0, 1, 1), Err(NotLeaderOrFollower));
     assert_eq!(send_once(scene, 0, 2, 9), Err(NotLeaderOrFollower));
-    scene.wait(100);
-    assert_eq!(send_once(scene, 0, 1, 0), Ok(Offset(0)));
-    assert_eq!(send_once(scene, 0, 1, 1), Ok(Offset(1)));
-    assert_eq!(send_once(scene, 0, 2, 9), Ok(Offset(2)));
+    assert_eq!(send_once(scene, 0, 2, 9), Ok(Offset(0)), "it need not back off");
+    assert_eq!(send_once(scene, 0, 1, 0), Ok(Offset(1)));
+    assert_eq!(send_once(scene, 0, 1, 1), Ok(Offset(2)));
 }
 
 #[test]

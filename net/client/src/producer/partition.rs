@@ -5,7 +5,7 @@
 //! - Only the first five batches are sent, since a broker recognizes no more retries than that.
 //! - A split can push a sent batch out of those five, and its late attempt could make the broker forget
 //!   the first. So only one is in flight meanwhile: the log takes nothing behind a half that is not sent.
-//! - A broker takes any sequence number from a producer that it does not know, so a second batch
+//! - Kafka takes any sequence number from a producer that it does not know, so a second batch
 //!   could overtake a first one that is refused. Until one is acknowledged, only one is in flight.
 //! - A batch gets a new stamp only if the log cannot have it, and then under a new epoch, which
 //!   fences attempts that are still on their way.

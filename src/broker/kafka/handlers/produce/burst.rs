@@ -3,10 +3,12 @@
 use std::{pin::pin, rc::Rc, sync::Arc, time::Duration};
 
 use futures_lite::future;
+use millrace_cluster::replica::sequence_gap_grace;
 use millrace_engine::PartitionKey;
 
 use super::{Appended, BurstProgress, Prepared, ProduceOutcome};
 use crate::{
+    error::BrokerError,
     kafka::{limits::request_memory::RequestPermit, service::Service},
     node::services::NodePlatform,
     partitions::{
@@ -135,7 +137,11 @@ impl Burst {
             }
             future::pending().await
         };
-        future::or(appending, giving_back).await
+        let results = future::or(appending, giving_back).await;
+        if (results.iter()).any(|result| matches!(result, Ok(Err(BrokerError::SequenceGap)))) {
+            service.context.sleep(sequence_gap_grace::RESPONSE_DELAY).await;
+        }
+        results
     }
 }
 
