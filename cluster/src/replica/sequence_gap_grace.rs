@@ -47,7 +47,7 @@ const EXPECTED_MAX: usize = 1_000;
 
 /// What a producer sends next that the log did not know when its batch was kept out.
 #[derive(Clone, Copy, Debug)]
-struct Expected {
+struct ExpectedBatch {
     sequence: i32,
     kept_out_at: i64,
 }
@@ -59,7 +59,7 @@ pub struct SequenceGapGrace {
     /// See [`SPAN_MS`].
     span: i64,
     until: i64,
-    expected: BTreeMap<(ProducerId, ProducerEpoch), Expected>,
+    expected: BTreeMap<(ProducerId, ProducerEpoch), ExpectedBatch>,
     expected_until: i64,
 }
 
@@ -139,7 +139,7 @@ impl SequenceGapGrace {
             (self.expected).retain(|(id, _), one| one.is_recent(self.span, now) && !producers.knows_last_batch(*id));
         }
         if self.expected.len() < EXPECTED_MAX {
-            let expected = Expected {
+            let expected = ExpectedBatch {
                 sequence: batch.base_sequence,
                 kept_out_at: now,
             };
@@ -149,7 +149,7 @@ impl SequenceGapGrace {
     }
 }
 
-impl Expected {
+impl ExpectedBatch {
     /// Whether batches that were in flight behind the expected one may still come. The grace keeps a retry out for up
     /// to a span, and they take up to another.
     fn is_recent(self, span: i64, now: i64) -> bool {
