@@ -5,7 +5,7 @@ use millrace_cluster::{
     controller::ControllerError, group::GroupError, metadata::record::DecodeError, raft::QuorumError,
     replica::ReplicaError, transaction::TransactionError,
 };
-use millrace_engine::{AppendError, BatchError, ReadError, StorageError};
+use millrace_engine::{AppendError, BatchError, Offset, ProducerId, ReadError, StorageError};
 use thiserror::Error;
 
 use crate::router::Stopping;
@@ -32,6 +32,19 @@ pub enum BrokerError {
     /// to the previous leader.
     #[error("earlier batches of the producer have not arrived: send all again, in order")]
     SequenceGap,
+    /// A batch has the sequence numbers of one in the log, and other records.
+    #[error(
+        "producer {producer_id} has used sequence {sequence} for other records, at offset {offset}: send these with a \
+         new producer"
+    )]
+    SequenceReused {
+        /// The producer.
+        producer_id: ProducerId,
+        /// First sequence number of both batches.
+        sequence: i32,
+        /// First offset of the batch in the log.
+        offset: Offset,
+    },
     /// Too few replicas are in sync to append.
     #[error("{in_sync} replicas are in sync, min.insync.replicas is {min_insync}")]
     NotEnoughReplicas {

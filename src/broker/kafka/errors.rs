@@ -159,6 +159,7 @@ fn broker_code(e: &BrokerError) -> ResponseError {
         BrokerError::FencedLeaderEpoch => ResponseError::FencedLeaderEpoch,
         BrokerError::UnknownLeaderEpoch => ResponseError::UnknownLeaderEpoch,
         BrokerError::NotLeader | BrokerError::SequenceGap | BrokerError::Stopping => ResponseError::NotLeaderOrFollower,
+        BrokerError::SequenceReused { .. } => ResponseError::OutOfOrderSequenceNumber,
         BrokerError::NotEnoughReplicas { .. } => ResponseError::NotEnoughReplicas,
         BrokerError::NotEnoughReplicasAfterAppend { .. } => ResponseError::NotEnoughReplicasAfterAppend,
         BrokerError::AcknowledgementTimeout => ResponseError::RequestTimedOut,

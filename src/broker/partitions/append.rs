@@ -18,6 +18,7 @@ use millrace_engine::{
     sync::concurrently,
 };
 
+use super::retries;
 use crate::{
     error::BrokerError,
     replication::{
@@ -183,6 +184,16 @@ impl Content {
         )
     }
 
+    /// A client's batch with sequence numbers. A request has one batch for each partition.
+    fn numbered_batch(&self) -> Option<(BatchInfo, Bytes)> {
+        match self {
+            Self::Batches(batches, Origin::Client | Origin::StrictClient) => {
+                batches.iter().find(|(info, _)| info.producer_id >= 0).cloned()
+            }
+            _ => None,
+        }
+    }
+
     /// Whether a topic's guard keeps this out of the log.
     fn is_stopped_by(&self, guard: WriteGuard, slot: &Slot) -> bool {
         match self {
@@ -286,7 +297,8 @@ impl<'a, C: AppendingClient, F: FnOnce() -> Result<(), BrokerError>> AppendReque
     ///
     /// # Errors
     /// This node does not lead the partition, too few replicas are in sync, the check of
-    /// [`only_if`](Self::only_if) fails, or the log refuses the batches or the marker.
+    /// [`only_if`](Self::only_if) fails, the log refuses the batches or the marker, or it has other records under
+    /// their sequence numbers.
     pub async fn submit<P: Platform>(self, replication: &Replication<P>) -> Result<Appended, BrokerError> {
         let (engine, client) = (&replication.context.engine, self.client);
         let bytes = match &self.content {
@@ -317,6 +329,7 @@ impl<'a, C: AppendingClient, F: FnOnce() -> Result<(), BrokerError>> AppendReque
         };
         let permit = futures_lite::future::or(admitted, handed_over).await?;
         let guard = replication.context.write_guard(&key.topic);
+        let numbered = content.numbered_batch();
         let appended = as_leader(
             replication,
             self.target,
@@ -352,6 +365,17 @@ impl<'a, C: AppendingClient, F: FnOnce() -> Result<(), BrokerError>> AppendReque
         )?;
         if let Some(reservation) = reservation.filter(|_| !appended.duplicate) {
             reservation.fill(appended.end_offset);
+        }
+        if let Some(batch) = numbered.filter(|_| appended.duplicate) {
+            // In a box, so that the task of an append stays small.
+            Box::pin(retries::check(
+                replication,
+                &appended.slot,
+                epoch,
+                appended.base_offset,
+                batch,
+            ))
+            .await?;
         }
         Ok(appended)
     }

@@ -4,6 +4,7 @@
 pub mod append;
 mod lookup;
 mod read;
+mod retries;
 mod sharing;
 mod wait;
 

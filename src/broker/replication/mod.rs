@@ -75,6 +75,7 @@ use self::{
 };
 use crate::{
     error::BrokerError,
+    log_rate_limiter::LogRateLimiter,
     shard::{context::Context, install::Roles},
     tiering::reads::Remote,
 };
@@ -92,6 +93,8 @@ pub struct Replication<P: Platform = LinuxQuic> {
     pub(crate) remote: Rc<Remote<P::Host>>,
     /// Bytes that this shard has appended as a follower, except to the copies of mirrors.
     pub(crate) followed_bytes: Cell<u64>,
+    /// For the warnings of batches that reuse sequence numbers.
+    pub(crate) reused_sequences: LogRateLimiter,
     connector: OnceCell<Box<dyn Connector<P>>>,
     controller: OnceCell<Box<dyn Controller>>,
     slots: RefCell<PartitionMap<Rc<Slot>>>,
@@ -141,6 +144,7 @@ impl<P: Platform> Replication<P> {
             context,
             calls: Calls::default(),
             followed_bytes: Cell::new(0),
+            reused_sequences: LogRateLimiter::default(),
             connector: OnceCell::new(),
             controller: OnceCell::new(),
             slots: RefCell::default(),

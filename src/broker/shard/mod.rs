@@ -7,6 +7,7 @@
 //! one below, so that functions of a lower layer take it as it is. Where a lower layer needs a
 //! higher one, it defines a trait that the higher one implements.
 
+pub(crate) mod batch_pair;
 pub mod cleaner_stats;
 pub mod context;
 pub(crate) mod decompression;

@@ -11,9 +11,12 @@ use millrace_engine::Offset;
 
 use super::{
     position::{self, Batch, Likeness},
-    rewritten::{Pair, Verdict},
+    rewritten,
 };
-use crate::mirror::model::error::MirrorError;
+use crate::{
+    mirror::model::error::MirrorError,
+    shard::batch_pair::{Pair, Verdict},
+};
 
 /// Bytes of one read of either log.
 pub(in crate::mirror) const READ_BYTES: usize = 64 << 10;
@@ -38,7 +41,7 @@ pub(in crate::mirror) async fn compare(
         match ours.map(|ours| (ours.fingerprint.among(own_aborts).compare(&theirs.fingerprint), ours)) {
             Some((Likeness::Different, _)) => return Ok(Verdict::Differs(at)),
             Some((Likeness::Equal, _)) => break,
-            Some((Likeness::Compacted, ours)) => return by_records(Pair::of(&ours, &theirs)).await,
+            Some((Likeness::Compacted, ours)) => return by_records(rewritten::pair(&ours, &theirs)).await,
             // Each cluster removes markers by its own clock, and writes its own after a failover.
             _ if theirs.fingerprint.is_marker() => {}
             _ => return Ok(Verdict::Lacks(at)),

@@ -1,194 +1,36 @@
 //! Compares two batches by their records, because compaction has rewritten one of them and their CRCs prove nothing.
 
-use bytes::Bytes;
-use millrace_engine::{
-    BatchError, Offset,
-    host::Host,
-    kafka_batch::{self, BATCH_HEADER_LEN, stored},
-};
+use millrace_engine::host::Host;
 
 use super::position::Batch;
 use crate::{
     mirror::model::error::MirrorError,
     shard::{
+        batch_pair::{self, Pair, Timestamps, Verdict},
         context::Context,
-        decompression::{BatchLimits, Holds},
     },
 };
 
-/// What the copy has in the place of a batch of its source.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::mirror) enum Verdict {
-    Agrees,
-    Differs(Offset),
-    /// The copy has compacted that offset. Either the logs differ, or the source's cleaner has yet to get there.
-    Lacks(Offset),
-}
-
 /// A batch of the copy and one of the source, which are [alike](super::position::Likeness::Compacted) in their headers.
-pub(in crate::mirror) struct Pair {
-    base_offset: Offset,
-    ours: Bytes,
-    theirs: Bytes,
-}
-
-impl Pair {
-    pub(in crate::mirror) fn of(ours: &Batch, theirs: &Batch) -> Self {
-        Self {
-            base_offset: ours.fingerprint.base_offset,
-            ours: ours.payload.clone(),
-            theirs: theirs.payload.clone(),
-        }
-    }
-
-    /// The most memory that [`verdict`](Self::verdict) takes.
-    fn need(&self, limits: BatchLimits) -> u64 {
-        let need = |batch: &Bytes| match kafka_batch::header(batch).map_or(0, |info| info.compression()) {
-            0 => 0,
-            codec => limits.need(codec, &batch[BATCH_HEADER_LEN..], Holds::All),
-        };
-        need(&self.ours).saturating_add(need(&self.theirs))
-    }
-
-    /// The batches agree if they have records at the same offsets, and all of those are equal.
-    fn verdict(&self, limits: BatchLimits) -> Result<Verdict, BatchError> {
-        let (our_info, their_info) = (kafka_batch::header(&self.ours)?, kafka_batch::header(&self.theirs)?);
-        let [ours, theirs] = [&self.ours, &self.theirs].map(|batch| batch.slice(BATCH_HEADER_LEN..));
-        // Our cleaner clears the transactional attribute even of a batch that is too large to decompress.
-        if ours == theirs && our_info.max_timestamp == their_info.max_timestamp {
-            return Ok(Verdict::Agrees);
-        }
-        let open = |codec, records: Bytes| match codec {
-            0 => Ok(records),
-            _ => limits.decompress(codec, &records).map(Bytes::from),
-        };
-        let (ours, theirs) = (
-            open(our_info.compression(), ours)?,
-            open(their_info.compression(), theirs)?,
-        );
-        let mut our_records = stored::records(&ours, &our_info);
-        let (mut our_next, mut verdict) = (our_records.next().transpose()?, Verdict::Lacks(self.base_offset));
-        for record in stored::records(&theirs, &their_info) {
-            let record = record?;
-            let at = self.base_offset + i64::from(record.offset_delta);
-            while our_next.is_some_and(|ours| ours.offset_delta < record.offset_delta) {
-                our_next = our_records.next().transpose()?;
-            }
-            verdict = match our_next.filter(|ours| ours.offset_delta == record.offset_delta) {
-                Some(ours) if (ours.timestamp, ours.fields) != (record.timestamp, record.fields) => {
-                    return Ok(Verdict::Differs(at));
-                }
-                None if verdict != Verdict::Agrees => Verdict::Lacks(at),
-                _ => Verdict::Agrees,
-            };
-        }
-        Ok(verdict)
+pub(in crate::mirror) fn pair(ours: &Batch, theirs: &Batch) -> Pair {
+    Pair {
+        base_offset: ours.fingerprint.base_offset,
+        ours: ours.payload.clone(),
+        theirs: theirs.payload.clone(),
+        timestamps: Timestamps::Compared,
     }
 }
 
-/// Returns the verdict on each pair. It runs on a helper thread.
+/// Returns the verdict on each pair. If the copy lacks an offset, either the logs differ, or the source's cleaner has
+/// yet to get there.
 pub(in crate::mirror) async fn compare(
     context: &Context<impl Host>,
     pairs: Vec<Pair>,
 ) -> Result<Vec<Verdict>, MirrorError> {
-    if pairs.is_empty() {
-        return Ok(Vec::new());
-    }
-    let mut limits = BatchLimits::of(context);
-    // Both batches of a pair are held at once.
-    limits.memory_bytes /= 2;
-    let need = pairs.iter().map(|pair| pair.need(limits)).max().unwrap_or(0);
-    let memory = context.shared.pools.decompression.reserve(need).await;
-    let verdict = move |pair: &Pair| pair.verdict(limits).map_err(|error| (pair.base_offset, error));
-    let verdicts = context.host.spawn_blocking(move || {
-        let _memory = memory;
-        Result::from_iter(pairs.iter().map(verdict))
-    });
-    verdicts.await.map_err(|(at, error)| {
+    batch_pair::compare(context, pairs).await.map_err(|(at, error)| {
         MirrorError::refused(format!(
             "the compacted batch at offset {at} cannot be compared with the source's: {error}. If the batch is too \
              large, raise decompress.max.bytes or memory. Otherwise run `millrace mirror resync` for the topic"
         ))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use millrace_engine::kafka_batch::{
-        NewRecord,
-        rewrite::{self, Rewriter},
-    };
-    use millrace_net::kafka::compression::{self, Level};
-
-    use super::*;
-
-    /// Each character is the value of a record, and a dot is a record that compaction has removed.
-    fn cleaned(values: &str, timestamp: i64, codec: i16, horizon_ms: Option<i64>) -> Bytes {
-        let record = |value| NewRecord {
-            key: None,
-            value: Some(vec![value].into()),
-            timestamp,
-        };
-        let whole = kafka_batch::build(&Vec::from_iter(values.bytes().map(record)), (-1, -1, -1));
-        let info = kafka_batch::header(&whole).expect("a batch");
-        let mut rewriter = Rewriter::new(&info, horizon_ms, 0);
-        let records = stored::records(&whole[BATCH_HEADER_LEN..], &info).map(|record| record.expect("a record"));
-        (records.filter(|record| record.value != Some(b"."))).for_each(|record| rewriter.push(&record));
-        let (mut info, plain) = rewriter.finish();
-        info.attributes |= codec;
-        let records = match codec {
-            0 => plain.into(),
-            _ => compression::compress(codec, Level::DEFAULT, &plain).expect("a known codec"),
-        };
-        rewrite::assemble(&info, &records).expect("a small batch")
-    }
-
-    fn verdict(ours: Bytes, theirs: Bytes, limit: usize) -> Option<Verdict> {
-        let base_offset = Offset(10);
-        Pair {
-            base_offset,
-            ours,
-            theirs,
-        }
-        .verdict(BatchLimits {
-            decompressed_bytes: limit,
-            memory_bytes: u64::MAX,
-        })
-        .ok()
-    }
-
-    #[test]
-    fn the_records_that_both_have_kept_decide() {
-        for (ours, theirs, expected) in [
-            ("abc", "abc", Verdict::Agrees),
-            ("abc", "..c", Verdict::Agrees),
-            (".b.", "abc", Verdict::Agrees),
-            ("ab.", ".bc", Verdict::Agrees),
-            ("abc", ".x.", Verdict::Differs(Offset(11))),
-            ("a.c", "abx", Verdict::Differs(Offset(12))),
-            ("a.c", ".b.", Verdict::Lacks(Offset(11))),
-        ] {
-            for codec in 0..=4 {
-                let found = verdict(
-                    cleaned(ours, 5, codec, None),
-                    cleaned(theirs, 5, codec, Some(900)),
-                    1 << 20,
-                );
-                assert_eq!(found, Some(expected), "{ours} and {theirs} with codec {codec}");
-            }
-        }
-    }
-
-    #[test]
-    fn a_record_with_another_timestamp_is_another_record() {
-        let found = verdict(cleaned("a.", 5, 0, None), cleaned("a.", 4, 0, None), 0);
-        assert_eq!(found, Some(Verdict::Differs(Offset(10))));
-    }
-
-    #[test]
-    fn batches_beyond_the_limit_agree_only_if_their_compressed_records_are_equal() {
-        let batch = |values| cleaned(values, 5, 1, None);
-        assert_eq!(verdict(batch("ab"), batch("ab"), 1), Some(Verdict::Agrees));
-        assert_eq!(verdict(batch("ab"), batch("a."), 1), None);
-    }
 }

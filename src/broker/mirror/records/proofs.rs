@@ -18,13 +18,13 @@ use crate::{
             continuity::{Claim, Evidence, LastBatch, Prover},
             lookback,
             position::{Fault, Fingerprint, Position},
-            rewritten::{self, Verdict},
-            surplus,
+            rewritten, surplus,
         },
         model::{error::MirrorError, stored::Link},
         shared::reports,
     },
     node::services::NodePlatform,
+    shard::batch_pair::Verdict,
 };
 
 /// Bytes of a partition with three replicas in a response of Metadata.

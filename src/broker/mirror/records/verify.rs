@@ -13,7 +13,7 @@ use crate::{
         history::{
             aborts,
             position::{self, Likeness},
-            rewritten::{self, Pair, Verdict},
+            rewritten,
         },
         model::{
             api::{Compared, Cursor, Uncopied},
@@ -28,7 +28,7 @@ use crate::{
         },
     },
     node::services::NodePlatform,
-    shard::topics::is_internal,
+    shard::{batch_pair::Verdict, topics::is_internal},
 };
 
 /// Cursors of one command.
@@ -235,7 +235,7 @@ pub(in crate::mirror) async fn compare<P: NodePlatform>(
         let both = ours.get(base).zip(theirs.get(base));
         match both.map(|(ours, theirs)| ours.fingerprint.among(&own_aborts).compare(&theirs.fingerprint)) {
             Some(Likeness::Equal | Likeness::Aborts) => compared.equal_batches += 1,
-            Some(Likeness::Compacted) => rewritten.push(Pair::of(&ours[base], &theirs[base])),
+            Some(Likeness::Compacted) => rewritten.push(rewritten::pair(&ours[base], &theirs[base])),
             None if is_late && ours.is_empty() => {}
             // No cleaner moves the boundaries of a batch with records.
             None if context.is_compact(&copy.image) && !is_inside_batch(*base) => compared.compacted_batches += 1,

@@ -332,13 +332,9 @@ impl Prepared {
         {
             if response.error_code == 0 {
                 let result = results.next().expect("each append has a result");
-                let failure_of = |error| match error {
-                    BrokerError::Append(AppendError::OutOfOrderSequence { expected, got, .. })
-                        if self.forgives_reuse && got < expected =>
-                    {
-                        Failure::new(ResponseError::UnknownProducerId, error.to_string())
-                    }
-                    _ => of_produce(error, self.version),
+                let failure_of = |error| match self.forgives_reuse && is_reuse(&error) {
+                    true => Failure::new(ResponseError::UnknownProducerId, error.to_string()),
+                    false => of_produce(error, self.version),
                 };
                 match of_partition(result.map(|result| result.map_err(failure_of))) {
                     Ok(acked) => {
@@ -363,6 +359,14 @@ impl Prepared {
                 ..Default::default()
             }),
         }
+    }
+}
+
+/// Whether a batch was refused because its sequence number goes back.
+fn is_reuse(error: &BrokerError) -> bool {
+    match error {
+        BrokerError::Append(AppendError::OutOfOrderSequence { expected, got, .. }) => got < expected,
+        other => matches!(other, BrokerError::SequenceReused { .. }),
     }
 }
 
