@@ -32,17 +32,17 @@ pub enum BrokerError {
     /// to the previous leader.
     #[error("earlier batches of the producer have not arrived: send all again, in order")]
     SequenceGap,
-    /// A batch has the sequence numbers of one in the log, and other records.
+    /// A batch has the sequence numbers of an earlier one, and the log does not have its records.
     #[error(
-        "producer {producer_id} has used sequence {sequence} for other records, at offset {offset}: send these with a \
-         new producer"
+        "producer {producer_id} has already used sequence {sequence}, for offset {offset}, and the log does not have \
+         these records there: send them with a new producer"
     )]
     SequenceReused {
         /// The producer.
         producer_id: ProducerId,
         /// First sequence number of both batches.
         sequence: i32,
-        /// First offset of the batch in the log.
+        /// First offset of the earlier batch.
         offset: Offset,
     },
     /// Too few replicas are in sync to append.

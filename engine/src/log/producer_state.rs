@@ -374,12 +374,6 @@ impl ProducerStates {
         })
     }
 
-    /// See [`ProducerEntry::last_written_ms`].
-    #[must_use]
-    pub fn last_written_ms(&self, id: ProducerId) -> Option<i64> {
-        self.get(id).map(|entry| entry.last_written_ms)
-    }
-
     /// Number of producers.
     #[must_use]
     pub fn len(&self) -> usize {

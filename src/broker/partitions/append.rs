@@ -124,6 +124,10 @@ pub trait AppendingClient {
     fn has_acks_one(&self) -> bool {
         false
     }
+    /// Whether it may be one that sends other records under the sequence numbers of a failed request.
+    fn may_reuse_sequences(&self) -> bool {
+        false
+    }
 }
 
 /// The broker itself, or a client of which nothing is known.
@@ -374,6 +378,7 @@ impl<'a, C: AppendingClient, F: FnOnce() -> Result<(), BrokerError>> AppendReque
                 epoch,
                 appended.base_offset,
                 batch,
+                client.may_reuse_sequences(),
             ))
             .await?;
         }

@@ -5,35 +5,39 @@
 //! that the log has. Its timestamps and compression may differ, because clients build a batch again.
 
 use bytes::Bytes;
-use millrace_engine::{LeaderEpoch, Offset, ReadError, host::Host, kafka_batch::BatchInfo};
+use millrace_engine::{
+    LeaderEpoch, Offset, ReadError,
+    kafka_batch::{self, BatchInfo},
+};
 
 use crate::{
     error::BrokerError,
     replication::{Replication, services::Platform, slot::Slot},
-    shard::{
-        batch_pair::{self, Pair, Timestamps, Verdict},
-        context::Context,
-    },
+    shard::batch_pair::{self, Pair, Timestamps, Verdict},
 };
 
-/// How far a producer's clock may be ahead of the broker's.
-const CLOCK_SKEW_MS: i64 = 60_000;
+/// What the log says of a batch's records.
+enum Likeness {
+    Same,
+    Different,
+    /// Some or all of the stored ones have left the disk, and the rest agree.
+    Unknown,
+}
 
-/// Fails unless a batch is a retry of the one at `base_offset`, whose sequence numbers it has.
+/// Fails unless a batch is a retry of the one at `base_offset`, whose sequence numbers it has. If the stored records are
+/// gone, the numbers are believed unless the client `may_reuse` them.
 pub(super) async fn check<P: Platform>(
     replication: &Replication<P>,
     slot: &Slot,
     epoch: LeaderEpoch,
     base_offset: Offset,
     (info, batch): (BatchInfo, Bytes),
+    may_reuse: bool,
 ) -> Result<(), BrokerError> {
-    // Before the read, during which the producer's next batch may be appended.
-    let last_written_ms = (slot.partition).with_state(|log| log.producers.last_written_ms(info.producer_id));
-    let is_retry = match compare(&replication.context, slot, base_offset, batch).await? {
-        Verdict::Agrees => true,
-        Verdict::Differs(_) => false,
-        // Without the stored records only the time tells: those of a retry existed at the first attempt.
-        Verdict::Lacks(_) => last_written_ms.is_some_and(|ms| info.base_timestamp <= ms.saturating_add(CLOCK_SKEW_MS)),
+    let is_retry = match compare(replication, slot, base_offset, &batch).await? {
+        Likeness::Same => true,
+        Likeness::Different => false,
+        Likeness::Unknown => !may_reuse,
     };
     if is_retry {
         return Ok(());
@@ -53,28 +57,40 @@ pub(super) async fn check<P: Platform>(
     Err(error)
 }
 
-async fn compare(
-    context: &Context<impl Host>,
+async fn compare<P: Platform>(
+    replication: &Replication<P>,
     slot: &Slot,
     base_offset: Offset,
-    batch: Bytes,
-) -> Result<Verdict, BrokerError> {
-    let stored = match context.engine.batches_from(slot.key, base_offset, 0).await {
-        Err(ReadError::OffsetOutOfRange { .. }) => None,
-        read => read?.into_iter().next(),
+    batch: &Bytes,
+) -> Result<Likeness, BrokerError> {
+    let context = &replication.context;
+    let read = async || {
+        let stored = match context.engine.batches_from(slot.key, base_offset, 0).await {
+            Err(ReadError::OffsetOutOfRange { .. }) => None,
+            read => read?.into_iter().next(),
+        };
+        Ok::<_, ReadError>(stored.filter(|stored| stored.header.is_kafka()).map(|stored| Pair {
+            base_offset,
+            ours: stored.payload,
+            theirs: batch.clone(),
+            timestamps: Timestamps::Ignored,
+        }))
     };
-    let Some(stored) = stored.filter(|stored| stored.header.is_kafka()) else {
-        return Ok(Verdict::Lacks(base_offset));
-    };
-    let pair = Pair {
-        base_offset,
-        ours: stored.payload,
-        theirs: batch,
-        timestamps: Timestamps::Ignored,
-    };
-    if pair.has_equal_bytes()? {
-        return Ok(Verdict::Agrees);
+    match read().await? {
+        None => return Ok(Likeness::Unknown),
+        Some(pair) if pair.has_equal_bytes()? => return Ok(Likeness::Same),
+        Some(_) => {}
     }
+    // A small request can name many large batches, so none of them stays in memory during this wait.
+    let _turn = replication.retry_turn.acquire(1).await;
+    let Some(pair) = read().await? else {
+        return Ok(Likeness::Unknown);
+    };
+    let is_whole = kafka_batch::header(&pair.ours)?.record_count == kafka_batch::header(batch)?.record_count;
     let verdicts = batch_pair::compare(context, vec![pair]).await;
-    Ok(verdicts.map_err(|(_, error)| error)?[0])
+    Ok(match verdicts.map_err(|(_, error)| error)?[0] {
+        Verdict::Agrees if is_whole => Likeness::Same,
+        Verdict::Agrees | Verdict::Lacks(_) => Likeness::Unknown,
+        Verdict::Differs(_) => Likeness::Different,
+    })
 }

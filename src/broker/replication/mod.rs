@@ -95,6 +95,8 @@ pub struct Replication<P: Platform = LinuxQuic> {
     pub(crate) followed_bytes: Cell<u64>,
     /// For the warnings of batches that reuse sequence numbers.
     pub(crate) reused_sequences: LogRateLimiter,
+    /// Held while a retry is compared record by record, so that only one stored batch is in memory for that.
+    pub(crate) retry_turn: Rc<Budget>,
     connector: OnceCell<Box<dyn Connector<P>>>,
     controller: OnceCell<Box<dyn Controller>>,
     slots: RefCell<PartitionMap<Rc<Slot>>>,
@@ -145,6 +147,7 @@ impl<P: Platform> Replication<P> {
             calls: Calls::default(),
             followed_bytes: Cell::new(0),
             reused_sequences: LogRateLimiter::default(),
+            retry_turn: Budget::new(1),
             connector: OnceCell::new(),
             controller: OnceCell::new(),
             slots: RefCell::default(),

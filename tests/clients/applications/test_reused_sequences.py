@@ -2,6 +2,8 @@
 
 import contextlib
 import os
+import pathlib
+import re
 import subprocess
 import threading
 import time
@@ -10,14 +12,17 @@ import compacted
 import pytest
 from confluent_kafka import TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
+from kafka.protocol.metadata import ApiVersionsRequest
+from kafka.protocol.producer import ProduceRequest
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from programs import JS, MODULES, SOURCES
 from request_proxy import PRODUCE, api_of, proxied
-from transaction_requests import COMMIT, OK, Client, Writer, unique, wait
+from transaction_requests import COMMIT, ERRORS, OK, Client, Writer, unique, wait
 
 REFUSED = "OUT_OF_ORDER_SEQUENCE_NUMBER"
 PLAIN, GZIP = 0, 1
-MINUTE_MS = 60_000
+# Of its Produce requests.
+KAFKAJS_VERSION = 7
 # The values are long enough for gzip to be used.
 RECORDS = [(b"a", b"1" * 200, []), (b"b", b"2" * 200, [("h", b"x")])]
 OTHERS = {
@@ -42,6 +47,10 @@ def create(served, client, config):
     admin.create_topics([NewTopic(name, 1, config=config)])[name].result(30)
     wait("the topic is served", lambda: client.fetch(name, 0) == OK)
     return name
+
+
+def peak_mib(broker):
+    return int(re.search(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{broker.pid}/status").read_text())[1]) >> 10
 
 
 def check_only_retries_pass(client, topic):
@@ -92,7 +101,10 @@ def test_a_refusal_names_its_cause_also_after_a_restart(make_broker):
         broker.start()
         check_only_retries_pass(client, topic)
         assert client.produce(topic, 0, numbered(OTHERS["value"])) == REFUSED
-        cause = "producer 7 has used sequence 0 for other records, at offset 0: send these with a new producer"
+        cause = (
+            "producer 7 has already used sequence 0, for offset 0, and the log does not have these records there: "
+            "send them with a new producer"
+        )
         assert client.response.responses[0].partition_responses[0].error_message == cause
         wait("the broker logs the cause", lambda: cause in broker.log_text())
 
@@ -117,25 +129,51 @@ def test_a_transaction_takes_no_other_records_for_a_retry(broker):
         assert client.settled(topic) == ["first"]
 
 
-def test_the_records_that_compaction_has_left_are_compared(make_broker):
+def test_a_compacted_batch_is_compared_by_what_is_left(make_broker):
     broker = make_broker(settings=compacted.PROMPT)
     with contextlib.closing(Client(broker.bootstrap)) as client:
         topic = create(broker, client, {"cleanup.policy": "compact", **compacted.WHOLE_LOG})
         assert client.produce(topic, 0, numbered(RECORDS)) == OK
-        for sequence, key, left, other in [(2, b"a", ["2" * 200, "new"], 0), (3, b"b", ["new", "new"], 2 * MINUTE_MS)]:
+
+        def replace(sequence, key, left):
             assert client.produce(topic, 0, numbered([(key, b"new", [])], sequence=sequence)) == OK
-            wait("the record is replaced", lambda left=left: client.read(topic).values == left)
-            assert client.produce(topic, 0, numbered(OTHERS["value"], later_ms=other)) == REFUSED
+            wait("the record is replaced", lambda: client.read(topic).values == left)
+            other_first = numbered([(b"c", b"3", []), RECORDS[1]])
+            assert client.produce(topic, 0, other_first, version=KAFKAJS_VERSION) == REFUSED
             assert client.produce(topic, 0, numbered(RECORDS)) == OK
+
+        replace(2, b"a", ["2" * 200, "new"])
+        assert client.produce(topic, 0, numbered(OTHERS["value"])) == REFUSED
+        replace(3, b"b", ["new", "new"])
         assert client.offset_at(topic, -1, False) == 4
 
 
-def test_records_from_after_the_last_write_are_no_retry_of_deleted_ones(broker):
+@pytest.mark.parametrize(("software", "version", "expected"), [
+    (None, KAFKAJS_VERSION, REFUSED),
+    (None, KAFKAJS_VERSION + 1, OK),
+    ("librdkafka", KAFKAJS_VERSION, OK),
+])
+def test_the_numbers_of_deleted_records_are_believed_unless_kafkajs_may_have_sent_them(broker, software, version, expected):
     with contextlib.closing(Client(broker.bootstrap)) as client:
         topic, first = client.create(1), numbered(RECORDS)
-        assert client.produce(topic, 0, first) == OK
+        if software:
+            client.ask_any(ApiVersionsRequest, 3, client_software_name=software, client_software_version="2.0.2")
+        assert [client.produce(topic, 0, first, version=version) for _ in range(2)] == [OK, OK]
         admin, end = AdminClient({"bootstrap.servers": broker.bootstrap}), TopicPartition(topic, 0, 2)
         assert admin.delete_records([end])[end].result(30).low_watermark == 2
-        assert client.produce(topic, 0, numbered(OTHERS["value"], later_ms=2 * MINUTE_MS)) == REFUSED
-        assert client.produce(topic, 0, first) == OK
+        assert client.produce(topic, 0, first, version=version) == expected
         assert client.offset_at(topic, -1, False) == 2
+
+
+def test_a_small_request_does_not_hold_all_the_batches_that_it_names(make_broker):
+    broker, partitions = make_broker(settings={"memory": "128MiB"}), 200
+    with contextlib.closing(Client(broker.bootstrap)) as client:
+        topic, large = client.create(partitions), numbered([(b"a", os.urandom(700_000).hex().encode(), [])], GZIP)
+        for partition in range(partitions):
+            assert client.produce(topic, partition, large) == OK
+        before_mib = peak_mib(broker)
+        small = [{"index": partition, "records": numbered(RECORDS[:1])} for partition in range(partitions)]
+        data = [{"name": topic, "partition_data": small}]
+        told = client.ask_any(ProduceRequest, 9, transactional_id=None, acks=-1, timeout_ms=30_000, topic_data=data)
+        assert {ERRORS[partition.error_code] for partition in told.responses[0].partition_responses} == {REFUSED}
+        assert peak_mib(broker) - before_mib < (partitions * len(large) >> 20) / 3

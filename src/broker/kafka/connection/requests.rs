@@ -324,7 +324,7 @@ impl<'a, P: NodePlatform, R: AsyncRead + Unpin> RequestReader<'a, P, R> {
             ));
             let mut prepared = self.peer.quotas.timed(service, preparing).await;
             if self.workarounds.library() == ClientLibrary::Librdkafka {
-                prepared.forgive_reused_sequences();
+                prepared.note_librdkafka();
             }
             stages.check(context.host.turn_time());
             self.was_handled_here = false;

@@ -53,6 +53,8 @@ use crate::{
 /// Invalid records that are named for each batch, even after a response has named
 /// [`check::NAMED_MAX`] in all. An error is many times the size of a small record.
 const NAMED_MIN: usize = 100;
+/// The latest version that KafkaJS sends. Nothing else tells it from other clients: it does not name itself.
+const KAFKAJS_VERSION_MAX: i16 = 7;
 
 /// Response to a request.
 pub(crate) enum ProduceOutcome {
@@ -83,7 +85,7 @@ pub(crate) struct Prepared {
     is_replicated: bool,
     /// Pause that the client is told, ms.
     throttle_ms: i32,
-    /// See [`forgive_reused_sequences`](Self::forgive_reused_sequences).
+    /// See [`note_librdkafka`](Self::note_librdkafka).
     forgives_reuse: bool,
     /// The first request of a burst gives its own to the burst.
     progress: Option<BurstProgress>,
@@ -205,6 +207,7 @@ pub(crate) async fn prepare(
         held_back: Arc::clone(&peer.held_back),
         unappended: Unappended::default(),
         wait,
+        may_be_kafkajs: version <= KAFKAJS_VERSION_MAX,
     };
     Prepared {
         progress: Some(progress),
@@ -270,6 +273,7 @@ struct BurstProgress {
     held_back: Arc<Unappended>,
     unappended: Unappended,
     wait: Wait,
+    may_be_kafkajs: bool,
 }
 
 impl AppendingClient for BurstProgress {
@@ -287,6 +291,10 @@ impl AppendingClient for BurstProgress {
 
     fn has_acks_one(&self) -> bool {
         self.wait == Wait::Durable
+    }
+
+    fn may_reuse_sequences(&self) -> bool {
+        self.may_be_kafkajs
     }
 
     fn hold_back(&self) -> impl Sized {
@@ -313,13 +321,13 @@ impl Prepared {
         &self.responses
     }
 
-    /// Has a transactional batch whose sequence number goes back get UNKNOWN_PRODUCER_ID. librdkafka then aborts and
-    /// asks for a new epoch, whereas OUT_OF_ORDER_SEQUENCE_NUMBER would end it.
-    pub(crate) fn forgive_reused_sequences(&mut self) {
-        self.forgives_reuse = self
-            .progress
-            .as_ref()
-            .is_some_and(|progress| progress.transactional_id.is_some());
+    /// Notes that the client is librdkafka. A transactional batch whose sequence number goes back then gets
+    /// UNKNOWN_PRODUCER_ID, at which it aborts and asks for a new epoch. OUT_OF_ORDER_SEQUENCE_NUMBER would end it.
+    pub(crate) fn note_librdkafka(&mut self) {
+        if let Some(progress) = &mut self.progress {
+            progress.may_be_kafkajs = false;
+            self.forgives_reuse = progress.transactional_id.is_some();
+        }
     }
 
     /// Takes the results of its appends from those of its burst.
