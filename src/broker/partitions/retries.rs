@@ -13,11 +13,11 @@ use millrace_engine::{
 use crate::{
     error::BrokerError,
     replication::{Replication, services::Platform, slot::Slot},
-    shard::batch_pair::{self, Pair, Timestamps, Verdict},
+    shard::batch_pair::{self, Pair, PairVerdict, Timestamps},
 };
 
-/// What the log says of a batch's records.
-enum Likeness {
+/// How the stored records compare with those of a batch.
+enum StoredRecords {
     Same,
     Different,
     /// Some or all of the stored ones have left the disk, and the rest agree.
@@ -35,9 +35,9 @@ pub(super) async fn check<P: Platform>(
     may_reuse: bool,
 ) -> Result<(), BrokerError> {
     let is_retry = match compare(replication, slot, base_offset, &batch).await? {
-        Likeness::Same => true,
-        Likeness::Different => false,
-        Likeness::Unknown => !may_reuse,
+        StoredRecords::Same => true,
+        StoredRecords::Different => false,
+        StoredRecords::Unknown => !may_reuse,
     };
     if is_retry {
         return Ok(());
@@ -62,7 +62,7 @@ async fn compare<P: Platform>(
     slot: &Slot,
     base_offset: Offset,
     batch: &Bytes,
-) -> Result<Likeness, BrokerError> {
+) -> Result<StoredRecords, BrokerError> {
     let context = &replication.context;
     let read = async || {
         let stored = match context.engine.batches_from(slot.key, base_offset, 0).await {
@@ -77,20 +77,20 @@ async fn compare<P: Platform>(
         }))
     };
     match read().await? {
-        None => return Ok(Likeness::Unknown),
-        Some(pair) if pair.has_equal_bytes()? => return Ok(Likeness::Same),
+        None => return Ok(StoredRecords::Unknown),
+        Some(pair) if pair.has_equal_bytes()? => return Ok(StoredRecords::Same),
         Some(_) => {}
     }
     // A small request can name many large batches, so none of them stays in memory during this wait.
     let _turn = replication.retry_turn.acquire(1).await;
     let Some(pair) = read().await? else {
-        return Ok(Likeness::Unknown);
+        return Ok(StoredRecords::Unknown);
     };
     let is_whole = kafka_batch::header(&pair.ours)?.record_count == kafka_batch::header(batch)?.record_count;
     let verdicts = batch_pair::compare(context, vec![pair]).await;
     Ok(match verdicts.map_err(|(_, error)| error)?[0] {
-        Verdict::Agrees if is_whole => Likeness::Same,
-        Verdict::Agrees | Verdict::Lacks(_) => Likeness::Unknown,
-        Verdict::Differs(_) => Likeness::Different,
+        PairVerdict::Agrees if is_whole => StoredRecords::Same,
+        PairVerdict::Agrees | PairVerdict::Lacks(_) => StoredRecords::Unknown,
+        PairVerdict::Differs(_) => StoredRecords::Different,
     })
 }

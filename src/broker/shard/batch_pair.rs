@@ -14,7 +14,7 @@ use super::{
 
 /// What our log has in the place of their batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum PairVerdict {
     Agrees,
     Differs(Offset),
     /// Compaction has removed that offset from our batch, and the two have no offset in common.
@@ -45,7 +45,8 @@ pub(crate) struct Pair {
 impl Pair {
     /// Whether the batches agree byte for byte behind their headers. That takes no decompression.
     pub(crate) fn has_equal_bytes(&self) -> Result<bool, BatchError> {
-        let (ours, theirs) = (kafka_batch::header(&self.ours)?, kafka_batch::header(&self.theirs)?);
+        let ours = kafka_batch::header(&self.ours)?;
+        let theirs = kafka_batch::header(&self.theirs)?;
         Ok(self.timestamps.agree(ours.max_timestamp, theirs.max_timestamp)
             && self.ours[BATCH_HEADER_LEN..] == self.theirs[BATCH_HEADER_LEN..])
     }
@@ -60,23 +61,23 @@ impl Pair {
     }
 
     /// The batches agree if they have records at the same offsets, and all of those are equal.
-    fn verdict(&self, limits: BatchLimits) -> Result<Verdict, BatchError> {
+    fn verdict(&self, limits: BatchLimits) -> Result<PairVerdict, BatchError> {
         // Our cleaner clears the transactional attribute even of a batch that is too large to decompress.
         if self.has_equal_bytes()? {
-            return Ok(Verdict::Agrees);
+            return Ok(PairVerdict::Agrees);
         }
-        let (our_info, their_info) = (kafka_batch::header(&self.ours)?, kafka_batch::header(&self.theirs)?);
+        let our_info = kafka_batch::header(&self.ours)?;
+        let their_info = kafka_batch::header(&self.theirs)?;
         let [ours, theirs] = [&self.ours, &self.theirs].map(|batch| batch.slice(BATCH_HEADER_LEN..));
         let open = |codec, records: Bytes| match codec {
             0 => Ok(records),
             _ => limits.decompress(codec, &records).map(Bytes::from),
         };
-        let (ours, theirs) = (
-            open(our_info.compression(), ours)?,
-            open(their_info.compression(), theirs)?,
-        );
+        let ours = open(our_info.compression(), ours)?;
+        let theirs = open(their_info.compression(), theirs)?;
         let mut our_records = stored::records(&ours, &our_info);
-        let (mut our_next, mut verdict) = (our_records.next().transpose()?, Verdict::Lacks(self.base_offset));
+        let mut our_next = our_records.next().transpose()?;
+        let mut verdict = PairVerdict::Lacks(self.base_offset);
         for record in stored::records(&theirs, &their_info) {
             let record = record?;
             let at = self.base_offset + i64::from(record.offset_delta);
@@ -87,10 +88,10 @@ impl Pair {
                 Some(ours)
                     if ours.fields != record.fields || !self.timestamps.agree(ours.timestamp, record.timestamp) =>
                 {
-                    return Ok(Verdict::Differs(at));
+                    return Ok(PairVerdict::Differs(at));
                 }
-                None if verdict != Verdict::Agrees => Verdict::Lacks(at),
-                _ => Verdict::Agrees,
+                None if verdict != PairVerdict::Agrees => PairVerdict::Lacks(at),
+                _ => PairVerdict::Agrees,
             };
         }
         Ok(verdict)
@@ -101,7 +102,7 @@ impl Pair {
 pub(crate) async fn compare(
     context: &Context<impl Host>,
     pairs: Vec<Pair>,
-) -> Result<Vec<Verdict>, (Offset, BatchError)> {
+) -> Result<Vec<PairVerdict>, (Offset, BatchError)> {
     if pairs.is_empty() {
         return Ok(Vec::new());
     }
@@ -149,7 +150,7 @@ mod tests {
         rewrite::assemble(&info, &records).expect("a small batch")
     }
 
-    fn verdict(ours: Bytes, theirs: Bytes, limit: usize) -> Option<Verdict> {
+    fn verdict(ours: Bytes, theirs: Bytes, limit: usize) -> Option<PairVerdict> {
         let base_offset = Offset(10);
         Pair {
             base_offset,
@@ -167,13 +168,13 @@ mod tests {
     #[test]
     fn the_records_that_both_have_kept_decide() {
         for (ours, theirs, expected) in [
-            ("abc", "abc", Verdict::Agrees),
-            ("abc", "..c", Verdict::Agrees),
-            (".b.", "abc", Verdict::Agrees),
-            ("ab.", ".bc", Verdict::Agrees),
-            ("abc", ".x.", Verdict::Differs(Offset(11))),
-            ("a.c", "abx", Verdict::Differs(Offset(12))),
-            ("a.c", ".b.", Verdict::Lacks(Offset(11))),
+            ("abc", "abc", PairVerdict::Agrees),
+            ("abc", "..c", PairVerdict::Agrees),
+            (".b.", "abc", PairVerdict::Agrees),
+            ("ab.", ".bc", PairVerdict::Agrees),
+            ("abc", ".x.", PairVerdict::Differs(Offset(11))),
+            ("a.c", "abx", PairVerdict::Differs(Offset(12))),
+            ("a.c", ".b.", PairVerdict::Lacks(Offset(11))),
         ] {
             for codec in 0..=4 {
                 let found = verdict(
@@ -189,13 +190,13 @@ mod tests {
     #[test]
     fn a_record_with_another_timestamp_is_another_record() {
         let found = verdict(cleaned("a.", 5, 0, None), cleaned("a.", 4, 0, None), 0);
-        assert_eq!(found, Some(Verdict::Differs(Offset(10))));
+        assert_eq!(found, Some(PairVerdict::Differs(Offset(10))));
     }
 
     #[test]
     fn batches_beyond_the_limit_agree_only_if_their_compressed_records_are_equal() {
         let batch = |values| cleaned(values, 5, 1, None);
-        assert_eq!(verdict(batch("ab"), batch("ab"), 1), Some(Verdict::Agrees));
+        assert_eq!(verdict(batch("ab"), batch("ab"), 1), Some(PairVerdict::Agrees));
         assert_eq!(verdict(batch("ab"), batch("a."), 1), None);
     }
 }

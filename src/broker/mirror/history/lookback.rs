@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     mirror::model::error::MirrorError,
-    shard::batch_pair::{Pair, Verdict},
+    shard::batch_pair::{Pair, PairVerdict},
 };
 
 /// Bytes of one read of either log.
@@ -30,8 +30,8 @@ pub(in crate::mirror) async fn compare(
     own_aborts: &[Range<i64>],
     copy: impl AsyncFn(Offset) -> Result<Bytes, MirrorError>,
     source: impl AsyncFn(Offset) -> Result<Bytes, MirrorError>,
-    by_records: impl AsyncFnOnce(Pair) -> Result<Verdict, MirrorError>,
-) -> Result<Verdict, MirrorError> {
+    by_records: impl AsyncFnOnce(Pair) -> Result<PairVerdict, MirrorError>,
+) -> Result<PairVerdict, MirrorError> {
     for skips_markers in [false, true] {
         let Some(theirs) = last_batch(&source, offsets.clone(), skips_markers).await? else {
             break;
@@ -39,15 +39,15 @@ pub(in crate::mirror) async fn compare(
         let at = theirs.fingerprint.base_offset.max(offsets.start);
         let ours = last_batch(&copy, at..at + 1, false).await?;
         match ours.map(|ours| (ours.fingerprint.among(own_aborts).compare(&theirs.fingerprint), ours)) {
-            Some((Likeness::Different, _)) => return Ok(Verdict::Differs(at)),
+            Some((Likeness::Different, _)) => return Ok(PairVerdict::Differs(at)),
             Some((Likeness::Equal, _)) => break,
             Some((Likeness::Compacted, ours)) => return by_records(rewritten::pair(&ours, &theirs)).await,
             // Each cluster removes markers by its own clock, and writes its own after a failover.
             _ if theirs.fingerprint.is_marker() => {}
-            _ => return Ok(Verdict::Lacks(at)),
+            _ => return Ok(PairVerdict::Lacks(at)),
         }
     }
-    Ok(Verdict::Agrees)
+    Ok(PairVerdict::Agrees)
 }
 
 /// The last batch with records that overlaps `offsets`. The search strides back from the end, and then bisects.
@@ -94,7 +94,7 @@ mod tests {
 
     const MARKER: &str = "a marker";
 
-    fn no_pair(_: Pair) -> Ready<Result<Verdict, MirrorError>> {
+    fn no_pair(_: Pair) -> Ready<Result<PairVerdict, MirrorError>> {
         panic!("no batch of these tests is rewritten")
     }
 
@@ -129,16 +129,16 @@ mod tests {
     #[test]
     fn the_copy_must_have_the_last_batch_that_the_source_has_kept() {
         for (kept, expected) in [
-            (&[][..], Verdict::Agrees),
-            (&[(0, "trimmed in the copy")], Verdict::Agrees),
-            (&[(2, "a"), (3, "compacted in the copy"), (4, "b")], Verdict::Agrees),
-            (&[(4, "b"), (5, MARKER), (6, MARKER)], Verdict::Agrees),
-            (&[(4, MARKER)], Verdict::Differs(Offset(4))),
-            (&[(4, "other"), (6, MARKER)], Verdict::Differs(Offset(4))),
-            (&[(7, "c"), (8, "other")], Verdict::Lacks(Offset(8))),
-            (&[(2, "a"), (4, "other")], Verdict::Differs(Offset(4))),
-            (&[(4, "b"), (7, "other")], Verdict::Differs(Offset(7))),
-            (&[(4, "b"), (5, "other")], Verdict::Lacks(Offset(5))),
+            (&[][..], PairVerdict::Agrees),
+            (&[(0, "trimmed in the copy")], PairVerdict::Agrees),
+            (&[(2, "a"), (3, "compacted in the copy"), (4, "b")], PairVerdict::Agrees),
+            (&[(4, "b"), (5, MARKER), (6, MARKER)], PairVerdict::Agrees),
+            (&[(4, MARKER)], PairVerdict::Differs(Offset(4))),
+            (&[(4, "other"), (6, MARKER)], PairVerdict::Differs(Offset(4))),
+            (&[(7, "c"), (8, "other")], PairVerdict::Lacks(Offset(8))),
+            (&[(2, "a"), (4, "other")], PairVerdict::Differs(Offset(4))),
+            (&[(4, "b"), (7, "other")], PairVerdict::Differs(Offset(7))),
+            (&[(4, "b"), (5, "other")], PairVerdict::Lacks(Offset(5))),
         ] {
             let copy = reader([(2, "a"), (4, "b"), (7, "c"), (10, "beyond")]);
             let source = reader(kept.iter().copied().chain([(20, "beyond")]));

@@ -6,7 +6,7 @@ use super::position::Batch;
 use crate::{
     mirror::model::error::MirrorError,
     shard::{
-        batch_pair::{self, Pair, Timestamps, Verdict},
+        batch_pair::{self, Pair, PairVerdict, Timestamps},
         context::Context,
     },
 };
@@ -26,7 +26,7 @@ pub(in crate::mirror) fn pair(ours: &Batch, theirs: &Batch) -> Pair {
 pub(in crate::mirror) async fn compare(
     context: &Context<impl Host>,
     pairs: Vec<Pair>,
-) -> Result<Vec<Verdict>, MirrorError> {
+) -> Result<Vec<PairVerdict>, MirrorError> {
     batch_pair::compare(context, pairs).await.map_err(|(at, error)| {
         MirrorError::refused(format!(
             "the compacted batch at offset {at} cannot be compared with the source's: {error}. If the batch is too \

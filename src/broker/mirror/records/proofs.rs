@@ -24,7 +24,7 @@ use crate::{
         shared::reports,
     },
     node::services::NodePlatform,
-    shard::batch_pair::Verdict,
+    shard::batch_pair::PairVerdict,
 };
 
 /// Bytes of a partition with three replicas in a response of Metadata.
@@ -169,13 +169,13 @@ impl<P: NodePlatform> Lane<P> {
         let own_aborts = aborts::ranges(&self.mirrors.context.view().image, asked.key);
         let by_records = async |pair| Ok(rewritten::compare(&self.mirrors.context, vec![pair]).await?[0]);
         let verdict = lookback::compare(offsets, &own_aborts, ours, theirs, by_records).await;
-        if matches!(verdict, Ok(Verdict::Lacks(_))) || verdict.as_ref().is_err_and(|error| !error.is_passing()) {
+        if matches!(verdict, Ok(PairVerdict::Lacks(_))) || verdict.as_ref().is_err_and(|error| !error.is_passing()) {
             self.update(asked, |track| track.note_undecided(self.now_ms()));
         }
         match verdict? {
-            Verdict::Agrees => Ok(()),
-            Verdict::Differs(at) => Err(self.fail(link, asked, Fault::Diverged { at }.to_string()).await),
-            Verdict::Lacks(at) => Err(MirrorError::not_yet(format!(
+            PairVerdict::Agrees => Ok(()),
+            PairVerdict::Differs(at) => Err(self.fail(link, asked, Fault::Diverged { at }.to_string()).await),
+            PairVerdict::Lacks(at) => Err(MirrorError::not_yet(format!(
                 "the copy has compacted offset {at}, and the source has compacted the offsets after it, so nothing \
                  shows whether the source has lost records. Wait until the source compacts that offset, or run \
                  `millrace mirror resync {mirror} --topic {topic}`"

@@ -28,7 +28,7 @@ use crate::{
         },
     },
     node::services::NodePlatform,
-    shard::{batch_pair::Verdict, topics::is_internal},
+    shard::{batch_pair::PairVerdict, topics::is_internal},
 };
 
 /// Cursors of one command.
@@ -246,7 +246,7 @@ pub(in crate::mirror) async fn compare<P: NodePlatform>(
         }
     }
     for verdict in rewritten::compare(context, rewritten).await? {
-        if let Verdict::Differs(at) = verdict {
+        if let PairVerdict::Differs(at) = verdict {
             differs_at = Some(at);
             break;
         }
