@@ -2,16 +2,15 @@
 
 import contextlib
 import os
-import pathlib
-import re
 import subprocess
 import threading
 import time
 
 import compacted
 import pytest
+from clients import create_topics
 from confluent_kafka import TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka.admin import AdminClient
 from kafka.protocol.metadata import ApiVersionsRequest
 from kafka.protocol.producer import ProduceRequest
 from kafka.record.default_records import DefaultRecordBatchBuilder
@@ -43,14 +42,9 @@ def numbered(records, codec=PLAIN, later_ms=0, sequence=0):
 
 def create(served, client, config):
     name = unique("topic")
-    admin = AdminClient({"bootstrap.servers": served.bootstrap})
-    admin.create_topics([NewTopic(name, 1, config=config)])[name].result(30)
+    create_topics(served, name, **config)
     wait("the topic is served", lambda: client.fetch(name, 0) == OK)
     return name
-
-
-def peak_mib(broker):
-    return int(re.search(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{broker.pid}/status").read_text())[1]) >> 10
 
 
 def check_only_retries_pass(client, topic):
@@ -171,9 +165,9 @@ def test_a_small_request_does_not_hold_all_the_batches_that_it_names(make_broker
         topic, large = client.create(partitions), numbered([(b"a", os.urandom(700_000).hex().encode(), [])], GZIP)
         for partition in range(partitions):
             assert client.produce(topic, partition, large) == OK
-        before_mib = peak_mib(broker)
+        before_mib = broker.peak_mib()
         small = [{"index": partition, "records": numbered(RECORDS[:1])} for partition in range(partitions)]
         data = [{"name": topic, "partition_data": small}]
         told = client.ask_any(ProduceRequest, 9, transactional_id=None, acks=-1, timeout_ms=30_000, topic_data=data)
         assert {ERRORS[partition.error_code] for partition in told.responses[0].partition_responses} == {REFUSED}
-        assert peak_mib(broker) - before_mib < (partitions * len(large) >> 20) / 3
+        assert broker.peak_mib() - before_mib < (partitions * len(large) >> 20) / 3

@@ -207,8 +207,14 @@ class Broker:
         return self.process.wait(timeout)
 
     def rss_mib(self):
+        return self.memory_mib("VmRSS:")
+
+    def peak_mib(self):
+        return self.memory_mib("VmHWM:")
+
+    def memory_mib(self, field):
         with open(f"/proc/{self.pid}/status") as status:
-            return next(int(line.split()[1]) / 1024 for line in status if line.startswith("VmRSS:"))
+            return next(int(line.split()[1]) / 1024 for line in status if line.startswith(field))
 
     def log_text(self):
         self.log.flush()

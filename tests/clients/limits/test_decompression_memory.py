@@ -1,7 +1,6 @@
 """A node decompresses within a part of `memory`, whatever its batches state."""
 
 import contextlib
-import pathlib
 import struct
 
 import pytest
@@ -20,11 +19,6 @@ INVALID_RECORD = 87
 ZSTD = 4
 SMALLEST = {"cores": 1, "memory": "64MiB"}
 LARGE_RECORDS = {"compression.type": "zstd", "message.max.bytes": 100 << 20}
-
-
-def peak_mib(broker):
-    status = pathlib.Path(f"/proc/{broker.pid}/status").read_text()
-    return int(status.partition("VmHWM:")[2].split()[0]) / 1024
 
 
 def streamed(level, **parameters):
@@ -47,7 +41,7 @@ def test_the_windows_of_all_shards_share_a_quarter_of_the_memory(make_broker):
     create_topics(broker, "t")
     large = batch(zeros(60), ZSTD, pack=streamed(level=1, window_log=26))
     body = struct.pack(">hhiih", -1, 1, 30_000, 1, 1) + b"t" + struct.pack(">iii", 1, 0, len(large)) + large
-    before_mib = peak_mib(broker)
+    before_mib = broker.peak_mib()
     with contextlib.ExitStack() as stack:
         connections = [stack.enter_context(connect(broker)) for _ in range(12)]
         for connection in connections:
@@ -56,7 +50,7 @@ def test_the_windows_of_all_shards_share_a_quarter_of_the_memory(make_broker):
         for connection in connections:
             assert struct.unpack(">h", answer(connection)[-30:-28]) == (0,)
     # One window takes 57 MiB.
-    assert peak_mib(broker) - before_mib < 100
+    assert broker.peak_mib() - before_mib < 100
 
 
 def test_the_least_memory_takes_long_batches_of_every_level_and_codec(make_broker):
@@ -80,23 +74,23 @@ def test_a_batch_that_can_never_fit_is_refused(make_broker, what):
         "snappy": lambda: batch(zeros(18), 2),
     }[what]()
     body = struct.pack(">hhiih", -1, 1, 30_000, 1, 1) + b"t" + struct.pack(">iii", 1, 0, len(sent)) + sent
-    before_mib = peak_mib(broker)
+    before_mib = broker.peak_mib()
     with connect(broker) as connection:
         connection.sendall(request(0, 8, body))
         told = answer(connection)
     assert struct.unpack_from(">h", told, 19) == (INVALID_RECORD,)
     assert b"the 16 MiB that the broker's setting `memory` leaves" in told
-    assert peak_mib(broker) - before_mib < 40
+    assert broker.peak_mib() - before_mib < 40
 
 
 def test_a_long_batch_changes_its_codec_in_pieces(make_broker):
     broker = make_broker(settings=SMALLEST)
     create_topics(broker, "t", **{"compression.type": "gzip"})
-    before_mib = peak_mib(broker)
+    before_mib = broker.peak_mib()
     with connect(broker) as connection:
         connection.settimeout(120)
         assert produce(connection, b"t", (0, batch(zeros(60), ZSTD, pack=streamed(level=3)))) == [0]
-    assert peak_mib(broker) - before_mib < 40
+    assert broker.peak_mib() - before_mib < 40
     assert [value for value, _ in read(broker, "t", 60)] == [bytes(1_000_000)] * 60
 
 

@@ -1,6 +1,5 @@
 """Compaction as clients see it, on one node and on three."""
 
-import pathlib
 import time
 
 import pytest
@@ -60,9 +59,7 @@ def test_the_cleaner_does_not_hold_all_that_a_batch_decompresses_to(make_broker)
     kept = latest(write_one_large_batch(broker, "zstd", 80))
     # librdkafka's own frame does not state its length, so it guesses, and would give up at its default limit.
     wait_for(broker, "zstd", kept, **{"receive.message.max.bytes": 1 << 30})
-    status = pathlib.Path(f"/proc/{broker.pid}/status").read_text()
-    peak_mib = int(status.partition("VmHWM:")[2].split()[0]) / 1024
-    assert peak_mib - before_mib < 64
+    assert broker.peak_mib() - before_mib < 64
     assert read(broker, "zstd") == kept
 
 
